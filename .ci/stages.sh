@@ -158,6 +158,15 @@ stage_robustness() {
         -duration 0 -seed "$PROPTEST_RNG_SEED"
 }
 
+# Backs up to MinIO while it is down for a minute, returns errors and lists in pages.
+stage_backup_minio() {
+    local prefix=$CARGO_TARGET_DIR/tools/minio
+    has micromamba || skip "needs micromamba"
+    [ -x "$prefix/bin/minio" ] || micromamba create --yes --quiet --prefix "$prefix" \
+        --override-channels --channel conda-forge minio-server=2025.01.20.14.49.07
+    MINIO_BIN=$prefix/bin/minio cargo_test --test servers -- --nocapture extractions_from_s3
+}
+
 # Tests the web UI in Chromium.
 stage_ui() {
     build_programs

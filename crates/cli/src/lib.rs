@@ -18,8 +18,8 @@
 //!    format the commands that messages suggest.
 //! 3. `context`, `requests`: the state that commands share, and their requests to the cluster.
 //! 4. `commands`: most commands, including `serve` and `recover`. `wal` has the offline log tools,
-//!    `snapshot` has backup and restore, `lock` has locks and elections, and `cert` creates
-//!    certificates. `etcd` translates etcd's command line to the options of `serve`.
+//!    `snapshot` saves and restores, `backup` keeps archives, `lock` has locks and elections, and
+//!    `cert` creates certificates. `etcd` translates etcd's command line to the options of `serve`.
 //! 5. `shell`, then `demo`, which is a shell that starts its own servers.
 //! 6. `bench`, `completion`, `help`.
 //!
@@ -30,6 +30,7 @@
 //! configuration. This crate contains no logic that a user of the client library would need.
 
 mod args;
+mod backup;
 mod bench;
 mod cert;
 mod child;
@@ -127,6 +128,7 @@ fn run(cli: Cli) -> Result<(), Failure> {
         Command::Version => print(&commands::version()),
         Command::Completions(args) => print(&completion::script(&args.shell)?),
         Command::Man(args) => help::write_pages(&args.directory),
+        Command::Backup(args) => backup::run(&global, args.command),
         Command::Wal(args) => wal::run(&global, args),
         Command::Config(args) => commands::config::run(&global, args.command),
         Command::Cert(args) => cert::run(&global, args.command),

@@ -1,7 +1,10 @@
 //! Text input, line by line, as editors and shells of any system save it: UTF-8, UTF-16 or UTF-32,
 //! with or without a byte-order mark, with LF, CRLF or CR. Memory holds one line and one read.
 
+use std::fmt::Display;
+use std::fs::File;
 use std::io::{self, Read};
+use std::path::Path;
 
 use bytes::{Buf, Bytes, BytesMut};
 
@@ -14,6 +17,27 @@ const UNDECODABLE: u8 = 0xff;
 /// and `copy` on Windows ends them with Ctrl-Z.
 pub(crate) fn is_file_mark(byte: u8) -> bool {
     "\u{feff}\x1a".as_bytes().contains(&byte)
+}
+
+/// Reads a file of keys or certificates as text with LF. The error names the file.
+pub(crate) fn read_small_file(path: &Path) -> Result<String, String> {
+    const BYTES_MAX: usize = 4 << 20;
+    let failed = |why: &dyn Display| format!("cannot read {}: {why}", path.display());
+    let mut content = Vec::new();
+    let read = File::open(path).and_then(|it| it.take(BYTES_MAX as u64).read_to_end(&mut content));
+    if read.map_err(|error| failed(&error))? == BYTES_MAX {
+        return Err(failed(&"it is too large to be a file of keys or certificates"));
+    }
+    let (mut lines, mut text) = (TextLines::new(content.as_slice(), 2 * BYTES_MAX), String::new());
+    loop {
+        match lines.next_line() {
+            Ok(Some(line)) => text.extend([line.as_str(), "\n"]),
+            Ok(None) => return Ok(text),
+            // Keys are ASCII, so this can only be a comment, or a file of another kind.
+            Err(TextError::Encoding(_)) => {}
+            Err(error) => return Err(failed(&error)),
+        }
+    }
 }
 
 /// Why a line cannot be read.

@@ -122,6 +122,9 @@ pub use client::{Endpoint, RequestId};
 pub use compat::server::{meeting, read_contents};
 #[cfg(feature = "service")]
 pub use machine::read_summary;
+#[cfg(feature = "server")]
+#[doc(hidden)]
+pub use machine::replay::Replay;
 #[cfg(feature = "service")]
 #[doc(hidden)]
 pub use machine::snapshot_keys::read_keys;

@@ -560,6 +560,13 @@ impl<M: StateMachine> Replica<M> {
         }
     }
 
+    /// Keeps the entries after `index` for a reader of [`log_entries`](Self::log_entries), within
+    /// the same limits as for a follower that lags. `None` ends that.
+    #[doc(hidden)]
+    pub fn hold_log_after(&mut self, index: Option<Index>) {
+        self.node.hold_log_after(index);
+    }
+
     /// The next full segment of the log to be read again, so that damage is found while others
     /// still have what it took. It may run on any thread. `None` when all were read; the next
     /// call begins with the oldest.

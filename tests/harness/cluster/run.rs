@@ -45,6 +45,14 @@ impl Run {
         self.expect_code(code)
     }
 
+    /// Checks that it has succeeded, and has printed these words on standard output.
+    #[track_caller]
+    pub fn expect_output(self, words: &str) -> Run {
+        let run = self.expect_code(0);
+        assert!(run.stdout.contains(words), "`{words}` is not in:\n{}", run.stdout);
+        run
+    }
+
     /// Its standard output, parsed.
     ///
     /// # Panics

@@ -18,11 +18,12 @@ use kvstore::store::{
 use kvstore::wire::admin::{Change, MemberChange, Transfer};
 use kvstore::wire::auth::{AuthCall, AuthRequest, Secret};
 use kvstore::wire::details::Details;
+use kvstore::wire::feed::FeedRequest;
 use kvstore::wire::lease::{LeaseRequest, LeaseSubject};
 use kvstore::wire::query::{Features, PinnedRevision, Query, QuerySubject, ScanAt, Watch};
 use kvstore::wire::read_txn::ReadTxn;
 use kvstore::wire::request::{Log, Scan, Selection, Status};
-use kvstore::wire::snapshot::{EtcdSnapshotRequest, SnapshotRequest};
+use kvstore::wire::snapshot::{ExportFormat, ExportRequest, SnapshotRequest};
 use kvstore::wire::tls::Certificates;
 use kvstore::wire::usage::UsageRequest;
 use kvstore::wire::{
@@ -172,6 +173,8 @@ fn leases_and_cluster() -> Vec<Case> {
     // There is no such server, so a permitted request fails.
     let (id, unknown) = (|| "s9".to_owned(), Root.failing("s9"));
     let change = |change| case(3, Change { timeout_ms, change }, unknown);
+    let snapshot = SnapshotRequest { timeout_ms, consistency, route };
+    let export = |format| case(6, ExportRequest(snapshot, format), Root);
     let renewal = lease_request(LeaseSubject::KeepAlive(lease()));
     vec![
         case(4, renewal, Write(Wide).after(Fixture::put_keys)),
@@ -183,8 +186,10 @@ fn leases_and_cluster() -> Vec<Case> {
         case(5, Certificates { timeout_ms }, User),
         case(5, Details { timeout_ms }, User),
         case(3, Log { timeout_ms, from: 1, limit: 1 }, Root),
-        case(3, SnapshotRequest { timeout_ms, consistency, route }, Root),
-        case(6, EtcdSnapshotRequest(SnapshotRequest { timeout_ms, consistency, route }), Root),
+        case(3, snapshot, Root),
+        export(ExportFormat::Etcd),
+        export(ExportFormat::Replica),
+        case(6, FeedRequest { timeout_ms, after: 1 }, Root),
         case(3, Transfer { timeout_ms, to: Some(id()) }, unknown),
         change(MemberChange::AddVoter { id: id(), address: None }),
         change(MemberChange::AddLearner { id: id(), address: None }),

@@ -1,9 +1,13 @@
 //! A backup can be put back: a snapshot as a new cluster, JSON lines into one that runs.
 
+mod archive;
+mod archive_faults;
 mod bad_snapshots;
+mod bucket;
 mod export_import;
 mod replaced;
 mod restore;
+mod revert;
 
 use std::fs;
 use std::path::Path;

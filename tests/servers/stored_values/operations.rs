@@ -2,6 +2,7 @@
 
 use kvstore::client::SnapshotStream;
 use kvstore::wire::Consistency::Linearizable;
+use kvstore::wire::snapshot::ExportFormat;
 use kvstore::{Client, Compare, Error, Keys, Op, OpResult, Relation, Revision, Txn};
 use serde_json::{Value, json};
 use verify::http::base64;
@@ -115,7 +116,9 @@ impl Table {
         let all = [HISTORY.map(str::to_owned).to_vec(), big()].concat();
         let call = native(async |it| backup(it.cluster().snapshot(Linearizable).await?).await);
         self.add(Read, "backup", call, &all[1..]);
-        let call = native(async |it| backup(it.cluster().etcd_snapshot(Linearizable).await?).await);
+        let call = native(async |it| {
+            backup(it.cluster().export(Linearizable, ExportFormat::Etcd).await?).await
+        });
         self.add(Read, "backup in etcd's format", call, &all);
 
         let call = txn(|it| it.then(Op::get(Keys::prefix("big/"))));

@@ -2,6 +2,7 @@
 //! works in one works in the other.
 
 mod auth;
+mod backup;
 mod cert;
 mod cluster;
 mod command_line;
@@ -31,6 +32,10 @@ use kvstore::credentials::config_with_tls;
 
 pub(crate) use auth::{
     AccessArg, AuthArgs, AuthCommand, RoleArgs, RoleCommand, UserArgs, UserCommand,
+};
+pub(crate) use backup::{
+    ArchiveArgs, BackupArgs, BackupCommand, BackupRunArgs, ExtractArgs, ReadArchiveArgs,
+    RevertArgs, S3Args, VerifyArchiveArgs,
 };
 pub(crate) use cert::{CertArgs, CertCommand, CertFileArgs, IssueArgs};
 pub(crate) use cluster::{
@@ -234,6 +239,10 @@ Examples:
     Role(RoleArgs),
     /// Enable or disable authentication, or reset a lost root password
     Auth(AuthArgs),
+    /// Back up continuously, and restore any moment
+    Backup(BackupArgs),
+    /// Return the keys with a prefix to their state at an earlier revision
+    Revert(RevertArgs),
     /// Save, inspect and restore snapshots (backups) of the cluster
     Snapshot(SnapshotArgs),
     /// Export all keys, or those with a prefix, as JSON Lines
@@ -277,6 +286,7 @@ impl Command {
             | Command::Cas(CasArgs { fences, .. })
             | Command::Del(DelArgs { fences, .. })
             | Command::Txn(TxnArgs { fences, .. })
+            | Command::Revert(RevertArgs { fences, .. })
             | Command::Import(ImportArgs { fences, .. }) => Some(fences),
             _ => None,
         }
@@ -303,7 +313,10 @@ pub(crate) const GROUPS: [(&str, &[&str]); 7] = [
     ("Coordination", &["lease", "lock", "elect"]),
     ("Cluster", &["status", "health", "log", "serve", "etcd", "config", "member", "leader"]),
     ("Security", &["cert", "user", "role", "auth"]),
-    ("Backup and recovery", &["snapshot", "export", "import", "wal", "recover"]),
+    (
+        "Backup and recovery",
+        &["backup", "revert", "snapshot", "export", "import", "wal", "recover"],
+    ),
     ("Tools", &["demo", "shell", "bench"]),
     ("Help", &["help", "completions", "man", "version"]),
 ];
@@ -443,7 +456,8 @@ fn explained(error: clap::Error, line: &CommandLine<'_>) -> clap::Error {
 }
 
 /// The commands that are no use at the prompt of a shell.
-pub(crate) const COMMAND_LINE_ONLY: [&str; 11] = [
+pub(crate) const COMMAND_LINE_ONLY: [&str; 12] = [
+    "backup",
     "lock",
     "elect",
     "serve",

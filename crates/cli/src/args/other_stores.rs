@@ -24,7 +24,7 @@ const COMMANDS: [(&[&str], &str); 29] = [
     (&["expire", "setex"], "kvctl set KEY VALUE --ttl 30s"),
     (&["subscribe", "monitor"], "kvctl watch KEY"),
     (&["move-leader", "step-down", "stepdown", "failover"], "kvctl leader transfer"),
-    (&["backup", "save", "bgsave", "dump"], "kvctl snapshot save FILE"),
+    (&["save", "bgsave", "dump"], "kvctl snapshot save FILE"),
     (&["restore", "load"], "kvctl snapshot restore FILE --id ID, or kvctl import FILE"),
     (&["defrag", "alarm"], "not needed: servers compact their logs automatically"),
     (&["acl", "users", "roles", "login"], "kvctl help auth explains users and roles"),

@@ -19,9 +19,8 @@ pub(crate) fn target_of(command: &str) -> Option<Target> {
     Some(match command {
         "get" | "set" | "del" | "cas" | "show" | "status" | "log" | "member" | "leader"
         | "bench" | "snapshot" | "export" | "import" | "txn" | "history" | "watch" | "compact"
-        | "du" | "lease" | "lock" | "elect" | "user" | "role" | "auth" | "health" => {
-            Target::Cluster
-        }
+        | "du" | "backup" | "revert" | "lease" | "lock" | "elect" | "user" | "role" | "auth"
+        | "health" => Target::Cluster,
         "serve" | "recover" | "wal" | "cert" | "config" => Target::Configuration,
         "shell" | "demo" => Target::Prompt,
         "etcd" | "help" | "version" | "completions" | "man" => Target::Nothing,

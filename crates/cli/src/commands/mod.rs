@@ -21,6 +21,7 @@ pub(crate) mod log;
 mod member;
 mod readiness;
 pub(crate) mod recover;
+mod revert;
 pub(crate) mod serve;
 mod service_manager;
 pub(crate) mod startup;
@@ -121,6 +122,7 @@ async fn run(
         Command::History(args) => history::history(context, args).await,
         Command::Watch(args) => watch::run(context, args).await,
         Command::Compact(args) => history::compact(context, args).await,
+        Command::Revert(args) => revert::run(context, args).await,
         Command::Du(args) => usage::run(context, args).await,
         Command::Lease(args) => lease::run(context, args.command).await,
         Command::Status => status::run(context).await,
@@ -151,6 +153,7 @@ async fn run(
         }
         Command::Serve(_)
         | Command::Etcd(_)
+        | Command::Backup(_)
         | Command::Cert(_)
         | Command::Config(_)
         | Command::Wal(_)

@@ -95,7 +95,11 @@ pub(super) static TOPICS: &[Topic] = &[
     OPERATIONS.part("Rolling restart", "restart", "restarting servers without downtime"),
     OPERATIONS.part("Upgrade", "upgrade", "rolling upgrades, feature levels and downgrades"),
     OPERATIONS.part("Membership", "membership", "adding, removing and replacing servers"),
-    OPERATIONS.part("Backup and restore", "backup", "backup, restore, export and import"),
+    OPERATIONS.part(
+        "Backup and restore",
+        "backup",
+        "continuous backup, snapshots, restore, export",
+    ),
     OPERATIONS.part("Recovery", "recovery", "quorum loss and corruption"),
     OPERATIONS.part("Full disk and quota", "disk", "a full disk and the storage quota"),
     OPERATIONS.part("Deleted data", "deleted-data", "how long a deleted value stays on disk"),

@@ -1,4 +1,4 @@
-//! The output of the snapshot commands: results on stdout, and warnings and progress on stderr.
+//! The output of the snapshot and backup commands: results on stdout, and warnings and progress on stderr.
 
 use std::io::{self, IsTerminal, Write};
 
@@ -14,8 +14,8 @@ const TEMPLATE: &str = "{prefix:9} {bar:40} {percent:>3} %  {binary_bytes_per_se
 
 /// Clones share one progress bar.
 #[derive(Clone, Debug)]
-pub(super) struct Console {
-    pub(super) format: Format,
+pub(crate) struct Console {
+    pub(crate) format: Format,
     is_quiet: bool,
     bar: ProgressBar,
 }
@@ -33,7 +33,7 @@ impl From<&CommandContext> for Console {
 }
 
 impl Console {
-    fn new(format: Format, is_quiet: bool) -> Console {
+    pub(crate) fn new(format: Format, is_quiet: bool) -> Console {
         let bar = match !is_quiet && io::stderr().is_terminal() {
             true => ProgressBar::no_length(),
             false => ProgressBar::hidden(),
@@ -45,7 +45,7 @@ impl Console {
     }
 
     /// Shows the progress of a step that processes about this many bytes, until it is dropped.
-    pub(super) fn progress(&self, step: &'static str, bytes: u64) -> Progress<'_> {
+    pub(crate) fn progress(&self, step: &'static str, bytes: u64) -> Progress<'_> {
         self.bar.set_prefix(step);
         self.bar.set_length(bytes);
         self.bar.reset();
@@ -53,14 +53,14 @@ impl Console {
     }
 
     /// Removes the progress bar of a step that continues on another thread.
-    pub(super) fn clear(&self) {
+    pub(crate) fn clear(&self) {
         if self.bar.length().is_some() {
             self.bar.finish_and_clear();
         }
     }
 
     /// Prints a warning, unless `-q` was given.
-    pub(super) fn warn(&self, text: &str) {
+    pub(crate) fn warn(&self, text: &str) {
         // If stderr is gone, the user cannot be told.
         let _ = match self.format.is_json() {
             _ if self.is_quiet => Ok(()),
@@ -69,17 +69,27 @@ impl Console {
         };
     }
 
+    /// Reports progress, unless `-q` was given.
+    pub(crate) fn note(&self, text: &str) {
+        // If stderr is gone, the user cannot be told.
+        let _ = match self.format.is_json() {
+            _ if self.is_quiet => Ok(()),
+            true => writeln!(anstream::stderr(), "{}", json!({ "note": text })),
+            false => writeln!(anstream::stderr(), "kvctl: {text}"),
+        };
+    }
+
     /// Prints the result of the command.
-    pub(super) fn print(&self, answer: &dyn Answer) -> Result<(), Failure> {
+    pub(crate) fn print(&self, answer: &dyn Answer) -> Result<(), Failure> {
         output::print_stdout(answer, self.format)
     }
 }
 
 /// The progress of one step.
-pub(super) struct Progress<'a>(&'a ProgressBar);
+pub(crate) struct Progress<'a>(&'a ProgressBar);
 
 impl Progress<'_> {
-    pub(super) fn inc(&self, bytes: u64) {
+    pub(crate) fn inc(&self, bytes: u64) {
         self.0.inc(bytes);
     }
 }

@@ -6,6 +6,7 @@ pub(crate) mod etcd;
 mod etcd_steps;
 mod file;
 mod input;
+mod new_file;
 mod next_steps;
 mod restore;
 mod restore_report;
@@ -21,8 +22,9 @@ use kvstore::store::SnapshotSummary;
 use raft::storage::SnapshotMetadata;
 use serde_json::{Map, Value, json};
 
-use self::console::Console;
+pub(crate) use self::console::{Console, Progress};
 use self::input::{Input, Snapshot};
+pub(crate) use self::new_file::NewSnapshot;
 use crate::args::{Global, SnapshotCommand, SnapshotFileArgs, SnapshotShowArgs};
 use crate::context::{CommandContext, Stdin};
 use crate::failure::Failure;
@@ -95,7 +97,7 @@ struct Described {
     summary: Option<SnapshotSummary>,
 }
 
-fn hex(bytes: &[u8]) -> String {
+pub(crate) fn hex(bytes: &[u8]) -> String {
     bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 

@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use kvstore::client::SnapshotStream;
 use kvstore::wire::Consistency;
+use kvstore::wire::snapshot::ExportFormat;
 use raft::storage::{SnapshotError, SnapshotFile, SnapshotWriter};
 use wal::{Disk, RealDisk};
 
@@ -21,7 +22,7 @@ use crate::exit::Exit;
 use crate::failure::Failure;
 
 /// A file is synced after this many bytes. A burst of writes would stall a server on the same disk.
-const SYNC_BYTES: u64 = 1 << 20;
+pub(super) const SYNC_BYTES: u64 = 1 << 20;
 
 /// `kvctl snapshot save`.
 pub(super) async fn save(context: &CommandContext, args: SaveArgs) -> Result<(), Failure> {
@@ -30,7 +31,17 @@ pub(super) async fn save(context: &CommandContext, args: SaveArgs) -> Result<(),
     if unnamed::is_meant(&path) {
         return save_to_stdout(context, consistency, args.format).await;
     }
-    let (parent, name) = split(&path)?;
+    let (parent, name) = check_new_file(&path)?;
+    if args.format == SnapshotFormat::Etcd {
+        return save_for_etcd(context, consistency, (parent, &path)).await;
+    }
+    let disk = RealDisk::open(parent).map_err(|error| Failure::file("write to", parent, &error))?;
+    context.confirm(&receive(context, disk, name, &path, consistency).await?)
+}
+
+/// Returns the directory and the name of a file that can be created.
+pub(super) fn check_new_file(path: &Path) -> Result<(&Path, &str), Failure> {
+    let (parent, name) = split(path)?;
     // To open a disk makes its directory, which is more than was asked for.
     let is_directory = std::fs::metadata(parent).map(|it| it.is_dir());
     if !is_directory.map_err(|error| Failure::file("write to", parent, &error))? {
@@ -38,14 +49,18 @@ pub(super) async fn save(context: &CommandContext, args: SaveArgs) -> Result<(),
         return Err(Failure::usage(what));
     }
     // A directory, or a link to nowhere, has the name as well as a file.
-    if std::fs::symlink_metadata(&path).is_ok() {
-        return Err(taken(&path));
+    if std::fs::symlink_metadata(path).is_ok() {
+        return Err(taken(path));
     }
-    if args.format == SnapshotFormat::Etcd {
-        return save_for_etcd(context, consistency, (parent, &path)).await;
+    Ok((parent, name))
+}
+
+pub(super) fn check_stdout(command: &str) -> Result<(), Failure> {
+    if !io::stdout().is_terminal() {
+        return Ok(());
     }
-    let disk = RealDisk::open(parent).map_err(|error| Failure::file("write to", parent, &error))?;
-    context.confirm(&receive(context, disk, name, &path, consistency).await?)
+    Err(Failure::usage("cannot write a binary snapshot to a terminal; nothing was saved")
+        .hint(format!("redirect the output: {command} | gzip > FILE")))
 }
 
 /// What it is goes to stderr, since the snapshot itself goes to stdout.
@@ -54,12 +69,7 @@ async fn save_to_stdout(
     consistency: Consistency,
     format: SnapshotFormat,
 ) -> Result<(), Failure> {
-    if io::stdout().is_terminal() {
-        return Err(Failure::usage(
-            "cannot write a binary snapshot to a terminal; nothing was saved",
-        )
-        .hint("redirect the output: kvctl snapshot save - | gzip > FILE"));
-    }
+    check_stdout("kvctl snapshot save -")?;
     if format == SnapshotFormat::Etcd {
         let no_room = |error| unnamed::no_room(&std::env::temp_dir(), &error);
         let file = tempfile::tempfile().map_err(no_room)?;
@@ -140,7 +150,8 @@ async fn receive_for_etcd(
     path: &Path,
 ) -> Result<EtcdSnapshot, Failure> {
     let failed = |source| failure(path, SnapshotError::Write { path: String::new(), source });
-    let (mut stream, mut bytes) = (context.client().cluster().etcd_snapshot(consistency).await?, 0);
+    let (mut stream, mut bytes) =
+        (context.client().cluster().export(consistency, ExportFormat::Etcd).await?, 0);
     while let Some(chunk) = stream.next().await? {
         file.write_all_at(&chunk, bytes).map_err(failed)?;
         if bytes % SYNC_BYTES + chunk.len() as u64 >= SYNC_BYTES {
@@ -158,7 +169,7 @@ fn taken(path: &Path) -> Failure {
         .hint("choose another name, or move the existing file")
 }
 
-fn failure(path: &Path, error: SnapshotError) -> Failure {
+pub(super) fn failure(path: &Path, error: SnapshotError) -> Failure {
     match error {
         SnapshotError::Write { source, .. } if source.kind() == io::ErrorKind::AlreadyExists => {
             taken(path)

@@ -6,6 +6,7 @@ use crate::client::{ClusterStatus, Endpoint, ServerCondition, Transport};
 use crate::store::Revision;
 use crate::wire::admin::{Changed, MemberChange, Transferred};
 use crate::wire::details::DetailReport;
+use crate::wire::feed::FeedPage;
 use crate::wire::query::FeatureReport;
 use crate::wire::response::{LogEntries, StatusReport};
 
@@ -127,19 +128,27 @@ impl Cluster {
         &self,
         consistency: crate::wire::Consistency,
     ) -> Result<crate::client::SnapshotStream, Error> {
-        Ok(self.transport.snapshot(consistency, crate::client::SnapshotFormat::Kvctl).await?)
+        Ok(self.transport.snapshot(consistency, None).await?)
     }
 
-    /// Like [`snapshot`](Self::snapshot), but the chunks make up one of etcd's snapshot files, with
-    /// the history.
+    /// Like [`snapshot`](Self::snapshot), in a format that has the history too.
     ///
     /// # Errors
     /// No server could respond, or the servers are too old.
     #[cfg(feature = "server")]
-    pub async fn etcd_snapshot(
+    pub async fn export(
         &self,
         consistency: crate::wire::Consistency,
+        format: crate::wire::snapshot::ExportFormat,
     ) -> Result<crate::client::SnapshotStream, Error> {
-        Ok(self.transport.snapshot(consistency, crate::client::SnapshotFormat::Etcd).await?)
+        Ok(self.transport.snapshot(consistency, Some(format)).await?)
+    }
+
+    /// Reads the committed log entries after an index.
+    ///
+    /// # Errors
+    /// No server could respond, or the servers are too old.
+    pub async fn feed(&self, after: u64) -> Result<FeedPage, Error> {
+        Ok(self.transport.feed(after).await?)
     }
 }

@@ -202,7 +202,9 @@ impl Error {
     }
 
     /// Whether another cluster has replaced the client's cluster.
-    pub(super) fn is_cluster_replaced(&self) -> bool {
+    #[doc(hidden)]
+    #[must_use]
+    pub fn is_cluster_replaced(&self) -> bool {
         self.data.text == CLUSTER_REPLACED
     }
 

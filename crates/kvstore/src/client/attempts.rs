@@ -5,9 +5,8 @@ use super::server_pool::{HintResult, PooledConnection, ServerIndex, ServerPool};
 use super::session::{OpenRequest, RequestId};
 use super::stream_link::StreamLink;
 use crate::store::auth::AuthError;
-use crate::store::usage::UsageReport;
 use crate::wire::auth::AuthResponse;
-use crate::wire::{FrameError, LeaderHint, Response};
+use crate::wire::{Frame, FrameError, LeaderHint, Response};
 
 /// What the attempts of a call have come to so far.
 #[derive(Debug, Default)]
@@ -105,8 +104,8 @@ pub(super) enum CallResult {
     Answered(Response),
     /// With the response to a request about users and roles.
     Auth(Result<AuthResponse, AuthError>),
-    /// With what fills the store.
-    Usage(UsageReport),
+    /// With a frame of the [kind](super::call::CallKind::report_kind) that the call expects.
+    Report(Frame),
     /// With an error of one attempt, to be joined with what the others have come to.
     Failed(ClientError),
     /// With an error that holds for all attempts.

@@ -11,10 +11,10 @@ use super::transport::Inner;
 use crate::store::txn::Transaction;
 use crate::store::usage::UsageQuery;
 use crate::store::{Action, Operation};
-use crate::wire::Consistency;
 use crate::wire::auth::AuthRequest;
 use crate::wire::request::Request;
-use crate::wire::snapshot::SnapshotRequest;
+use crate::wire::snapshot::ExportRequest;
+use crate::wire::{Consistency, Kind};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use tokio::runtime::Handle;
@@ -46,9 +46,11 @@ pub(super) enum CallKind<'a> {
     Read(Request),
     /// A linearizable transaction that changes nothing.
     ReadTxn(&'a Transaction),
-    /// A snapshot in etcd's format.
+    /// A snapshot in another format.
     #[cfg_attr(not(feature = "server"), expect(dead_code, reason = "only servers have snapshots"))]
-    EtcdSnapshot(SnapshotRequest),
+    Export(ExportRequest),
+    /// The committed entries after this index.
+    Feed(u64),
     /// A measurement of what fills the store.
     Usage(&'a UsageQuery, Consistency),
     /// A write, perhaps one that was tried before under this name.
@@ -72,7 +74,8 @@ impl CallKind<'_> {
         match self {
             CallKind::Read(_)
             | CallKind::ReadTxn(_)
-            | CallKind::EtcdSnapshot(_)
+            | CallKind::Export(_)
+            | CallKind::Feed(_)
             | CallKind::Usage(..) => true,
             CallKind::Write(..) | CallKind::Admin(_) => false,
             CallKind::Auth(request) => matches!(
@@ -83,6 +86,15 @@ impl CallKind<'_> {
                     | AuthRequest::ListRoles
                     | AuthRequest::GetRole(_)
             ),
+        }
+    }
+
+    /// The kind of its response, if that is not a [`Response`](crate::wire::Response).
+    pub(super) fn report_kind(&self) -> Option<Kind> {
+        match self {
+            CallKind::Feed(_) => Some(Kind::FEED_PAGE),
+            CallKind::Usage(..) => Some(Kind::USAGE_REPORT),
+            _ => None,
         }
     }
 

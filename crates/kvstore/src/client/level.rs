@@ -19,7 +19,7 @@ impl Call<'_> {
         match self.kind {
             CallKind::Write(WriteBody::Action(action), _) => action.level(),
             CallKind::Auth(_) => FeatureLevel::ETCD,
-            CallKind::EtcdSnapshot(_) | CallKind::Usage(..) => FeatureLevel::LARGE,
+            CallKind::Export(_) | CallKind::Feed(_) | CallKind::Usage(..) => FeatureLevel::LARGE,
             CallKind::ReadTxn(_) => level_of_version(PROTOCOL_VERSION_READ_TXN),
             CallKind::Read(Request::Lease(_)) => FeatureLevel::LEASES,
             CallKind::Read(Request::Query(_) | Request::ScanAt(_) | Request::Watch(_)) => {

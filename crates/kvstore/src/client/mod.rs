@@ -86,8 +86,6 @@ pub use options::{Redirect, WriteOptions};
 pub use scan::Scan;
 pub use session::{RequestId, RequestIdError};
 #[cfg(feature = "server")]
-pub(crate) use snapshot::SnapshotFormat;
-#[cfg(feature = "server")]
 pub use snapshot::SnapshotStream;
 pub use status::{ClusterStatus, ServerStatus};
 

@@ -29,9 +29,9 @@ impl Call<'_> {
         let mut answer = pin!(answer);
         let is_repeatable = self.kind.is_repeatable();
         let follows = self.inner.options.redirect == Redirect::Follow && pooled.others > 0;
-        // A server is meant to keep a watch.
-        let is_watch = matches!(self.kind, CallKind::Read(Request::Watch(_)));
-        if !is_repeatable || !follows || is_watch || self.is_stale_read() {
+        // A server is expected to take long for these.
+        let is_slow = matches!(self.kind, CallKind::Read(Request::Watch(_)) | CallKind::Usage(..));
+        if !is_repeatable || !follows || is_slow || self.is_stale_read() {
             return Ok(answer.await);
         }
         tokio::select! {

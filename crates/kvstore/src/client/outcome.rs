@@ -16,6 +16,7 @@ use crate::wire::auth::{AuthFailure, AuthResponse};
 use crate::wire::frame::{Frame, Kind, Message};
 use crate::wire::request::Request;
 use crate::wire::response::ErrorReply;
+use crate::wire::snapshot::ExportRequest;
 use crate::wire::{Consistency, ErrorCode, RequestOutcome, Response};
 use std::time::Duration;
 
@@ -85,7 +86,7 @@ impl Call<'_> {
             )
             | (CallKind::ReadTxn(_), response @ Response::Store(_))
             | (
-                CallKind::Read(Request::Snapshot(_)) | CallKind::EtcdSnapshot(_),
+                CallKind::Read(Request::Snapshot(_)) | CallKind::Export(_),
                 response @ Response::SnapshotPart(_),
             ) => {
                 pool.note_answer(pooled.index);
@@ -222,9 +223,10 @@ impl Call<'_> {
             CallKind::Read(Request::ScanAt(at)) => at.scan.consistency == Consistency::Stale,
             CallKind::Read(Request::Query(query)) => query.consistency == Consistency::Stale,
             CallKind::Read(Request::Watch(watch)) => watch.consistency == Consistency::Stale,
-            CallKind::Read(Request::Snapshot(save)) | CallKind::EtcdSnapshot(save) => {
+            CallKind::Read(Request::Snapshot(save)) | CallKind::Export(ExportRequest(save, _)) => {
                 save.consistency == Consistency::Stale
             }
+            CallKind::Usage(_, consistency) => *consistency == Consistency::Stale,
             _ => false,
         }
     }
@@ -232,7 +234,9 @@ impl Call<'_> {
     /// Whether a read that one server could not answer in time may be asked of another one.
     fn may_ask_another(&self, pooled: &PooledConnection) -> bool {
         let follows = self.inner.options.redirect == Redirect::Follow && pooled.others > 0;
-        follows && self.kind.is_read() && self.has_time_for_another(Duration::ZERO)
+        // Another server would take as long for a measurement.
+        let is_quick = self.kind.is_read() && !matches!(self.kind, CallKind::Usage(..));
+        follows && is_quick && self.has_time_for_another(Duration::ZERO)
     }
 
     /// The state machine answered that it has not applied this attempt.

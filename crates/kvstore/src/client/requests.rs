@@ -10,6 +10,7 @@ use crate::store::txn::Transaction;
 use crate::store::usage::{UsageQuery, UsageReport};
 use crate::store::watch::WatchFilter;
 use crate::store::{Action, HistoryPosition, LeaseId, Operation, Reply};
+use crate::wire::feed::FeedPage;
 use crate::wire::lease::{LeaseRequest, LeaseSubject};
 use crate::wire::query::{Query, QuerySubject, StoreAnswer, Watch};
 use crate::wire::request::Get;
@@ -96,7 +97,12 @@ impl Transport {
         consistency: Consistency,
     ) -> Result<UsageReport, ClientError> {
         let kind = CallKind::Usage(query, consistency);
-        Call::new(&self.inner, kind, self.inner.options.timeout).run_usage().await
+        Call::new(&self.inner, kind, self.inner.options.timeout).run_report().await
+    }
+
+    /// Reads the committed entries after an index.
+    pub(crate) async fn feed(&self, after: u64) -> Result<FeedPage, ClientError> {
+        Call::new(&self.inner, CallKind::Feed(after), self.inner.options.timeout).run_report().await
     }
 
     /// Asks the leader about leases, or has it renew one.

@@ -12,14 +12,14 @@ use super::session::{OpenRequest, RequestId};
 use crate::store::auth::AuthError;
 use crate::store::command::{Command, SessionTag};
 use crate::store::txn::Transaction;
-use crate::store::usage::UsageReport;
 use crate::wire::auth::{AuthCall, AuthRequest, AuthResponse};
+use crate::wire::feed::FeedRequest;
 use crate::wire::frame::{self, FRAME_BYTES_MAX, Frame, FrameError};
 use crate::wire::read_txn::ReadTxn;
 use crate::wire::request::{self, Request};
-use crate::wire::snapshot::{EtcdSnapshotRequest, SnapshotRequest};
+use crate::wire::snapshot::ExportRequest;
 use crate::wire::usage::UsageRequest;
-use crate::wire::{Consistency, Kind, Message, Response, Route};
+use crate::wire::{Consistency, Message, Response, Route};
 use bytes::BytesMut;
 use std::pin::pin;
 use std::time::Duration;
@@ -47,14 +47,15 @@ enum FirstAttempt {
 enum Answer {
     Response(Response),
     Auth(Result<AuthResponse, AuthError>),
-    Usage(UsageReport),
+    Report(Frame),
 }
 
 /// What an attempt sends. A write stays a command until it is encoded into the connection's buffer.
 pub(super) enum Draft<'a> {
     Request(Request),
     ReadTxn(ReadTxn),
-    EtcdSnapshot(SnapshotRequest),
+    Export(ExportRequest),
+    Feed(u64),
     Usage(UsageRequest),
     Auth(&'a AuthRequest),
     Write(Route, SessionTag, WriteBody<'a>),
@@ -76,9 +77,12 @@ impl Draft<'_> {
                 request.timeout_ms = timeout_ms;
                 frame::encode(out, id, request, FRAME_BYTES_MAX)
             }
-            Draft::EtcdSnapshot(request) => {
-                let request = EtcdSnapshotRequest(SnapshotRequest { timeout_ms, ..*request });
-                frame::encode(out, id, &request, FRAME_BYTES_MAX)
+            Draft::Export(request) => {
+                request.0.timeout_ms = timeout_ms;
+                frame::encode(out, id, request, FRAME_BYTES_MAX)
+            }
+            Draft::Feed(after) => {
+                frame::encode(out, id, &FeedRequest { timeout_ms, after: *after }, FRAME_BYTES_MAX)
             }
             Draft::Usage(request) => {
                 request.timeout_ms = timeout_ms;
@@ -101,7 +105,7 @@ impl Draft<'_> {
     fn is_streamed(&self) -> bool {
         match self {
             Draft::Request(request) => is_streamed(request),
-            other => matches!(other, Draft::EtcdSnapshot(_)),
+            other => matches!(other, Draft::Export(_)),
         }
     }
 }
@@ -124,7 +128,7 @@ impl<'a> Call<'a> {
             FirstAttempt::Answered(response) => Ok(response),
             begun => match Box::pin(self.unless_replaced(self.run_with_retries(begun))).await {
                 Ok(Answer::Response(response)) => Ok(response),
-                Ok(Answer::Auth(_) | Answer::Usage(_)) => Err(mismatch()),
+                Ok(Answer::Auth(_) | Answer::Report(_)) => Err(mismatch()),
                 Err(error) => Err(error),
             },
         };
@@ -137,15 +141,17 @@ impl<'a> Call<'a> {
         check_runtime()?;
         match self.unless_replaced(self.run_with_retries(FirstAttempt::Nothing)).await? {
             Answer::Auth(result) => Ok(result),
-            Answer::Response(_) | Answer::Usage(_) => Err(mismatch()),
+            Answer::Response(_) | Answer::Report(_) => Err(mismatch()),
         }
     }
 
-    /// Carries out a measurement of what fills the store.
-    pub(super) async fn run_usage(&self) -> Result<UsageReport, ClientError> {
+    /// Carries out a call that has a [report](CallKind::report_kind) as its response.
+    pub(super) async fn run_report<Report: Message>(&self) -> Result<Report, ClientError> {
         check_runtime()?;
         match self.unless_replaced(self.run_with_retries(FirstAttempt::Nothing)).await? {
-            Answer::Usage(report) => Ok(report),
+            Answer::Report(frame) => Report::decode_body(&frame.body).map_err(|error| {
+                ClientError::Invalid(format!("the server sent a malformed response: {error}"))
+            }),
             Answer::Response(_) | Answer::Auth(_) => Err(mismatch()),
         }
     }
@@ -191,7 +197,7 @@ impl<'a> Call<'a> {
         match end {
             CallResult::Answered(response) => Ok(Answer::Response(response)),
             CallResult::Auth(result) => Ok(Answer::Auth(result)),
-            CallResult::Usage(report) => Ok(Answer::Usage(report)),
+            CallResult::Report(frame) => Ok(Answer::Report(frame)),
             CallResult::Settled(error) => Err(error),
             CallResult::Failed(error) => Err(self.join(error)),
             CallResult::Unreachable | CallResult::Deadline => match self.without_answer() {
@@ -218,7 +224,8 @@ impl<'a> Call<'a> {
                 Redirect::Follow,
                 CallKind::Read(_)
                 | CallKind::ReadTxn(_)
-                | CallKind::EtcdSnapshot(_)
+                | CallKind::Export(_)
+                | CallKind::Feed(_)
                 | CallKind::Usage(..)
                 | CallKind::Auth(_),
             ) => ServerChoice::Any,
@@ -299,7 +306,7 @@ impl<'a> Call<'a> {
         match &self.kind {
             _ if self.is_unverified(pooled) || !self.is_understood_by(pooled) => None,
             CallKind::Read(request) if is_streamed(request) => None,
-            CallKind::EtcdSnapshot(_) | CallKind::Usage(..) => None,
+            CallKind::Export(_) | CallKind::Feed(_) | CallKind::Usage(..) => None,
             CallKind::Read(request) | CallKind::Admin(request) => {
                 Some(Draft::Request(request.clone()))
             }
@@ -322,7 +329,8 @@ impl<'a> Call<'a> {
                 Ok(Draft::Request(request.clone()))
             }
             CallKind::Auth(request) => Ok(Draft::Auth(request)),
-            CallKind::EtcdSnapshot(request) => Ok(Draft::EtcdSnapshot(*request)),
+            CallKind::Export(request) => Ok(Draft::Export(*request)),
+            CallKind::Feed(after) => Ok(Draft::Feed(*after)),
             CallKind::Usage(query, consistency) => {
                 let (query, consistency) = ((*query).clone(), *consistency);
                 Ok(Draft::Usage(UsageRequest { timeout_ms: 0, consistency, query }))
@@ -426,13 +434,9 @@ impl<'a> Call<'a> {
             Ok(frame) if let Some(result) = self.auth_result(&frame) => {
                 Retry::Stop(CallResult::Auth(result))
             }
-            Ok(frame)
-                if matches!(
-                    (&self.kind, frame.kind),
-                    (CallKind::Usage(..), Kind::USAGE_REPORT)
-                ) && let Ok(report) = UsageReport::decode_body(&frame.body) =>
-            {
-                Retry::Stop(CallResult::Usage(report))
+            Ok(frame) if self.kind.report_kind() == Some(frame.kind) => {
+                self.inner.pool.note_answer(pooled.index);
+                Retry::Stop(CallResult::Report(frame))
             }
             Ok(frame) => match decode_response(&frame) {
                 Ok(response) => self.classify(pooled, response),

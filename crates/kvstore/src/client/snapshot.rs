@@ -8,7 +8,7 @@ use super::stream_link::{Interrupted, StreamLink};
 use super::transport::Transport;
 use crate::wire::Response;
 use crate::wire::request::{Consistency, Request};
-use crate::wire::snapshot::{SnapshotPart, SnapshotRequest};
+use crate::wire::snapshot::{ExportFormat, ExportRequest, SnapshotPart, SnapshotRequest};
 use bytes::Bytes;
 use raft::node::{Configuration, Index, Position, SnapshotPoint, Term};
 use std::time::Duration;
@@ -26,31 +26,22 @@ pub struct SnapshotStream {
     timeout: Duration,
 }
 
-/// What a [`SnapshotStream`] contains.
-#[derive(Clone, Copy, Debug)]
-pub(crate) enum SnapshotFormat {
-    /// The state of a snapshot file.
-    Kvctl,
-    /// One of etcd's snapshot files.
-    Etcd,
-}
-
 impl Transport {
-    /// Reads the whole state.
+    /// Reads the whole state, by default as a snapshot file contains it.
     ///
     /// # Errors
     /// No server could answer.
     pub(crate) async fn snapshot(
         &self,
         consistency: Consistency,
-        format: SnapshotFormat,
+        format: Option<ExportFormat>,
     ) -> Result<SnapshotStream, ClientError> {
         let timeout = self.inner.options.timeout;
         let route = self.inner.route();
         let request = SnapshotRequest { timeout_ms: 0, consistency, route };
         let kind = match format {
-            SnapshotFormat::Kvctl => CallKind::Read(Request::Snapshot(request)),
-            SnapshotFormat::Etcd => CallKind::EtcdSnapshot(request),
+            None => CallKind::Read(Request::Snapshot(request)),
+            Some(format) => CallKind::Export(ExportRequest(request, format)),
         };
         let call = Call::new(&self.inner, kind, timeout);
         let response = call.run().await?;
@@ -77,6 +68,13 @@ impl SnapshotStream {
     #[must_use]
     pub fn point(&self) -> &SnapshotPoint {
         &self.point
+    }
+
+    /// Returns the ID of the cluster.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn cluster_id(&self) -> Option<[u8; 16]> {
+        self.link.link.welcome.cluster_id
     }
 
     /// Returns the ID of the server that sends the snapshot.

@@ -198,7 +198,7 @@ impl Client {
         &self,
         consistency: Consistency,
     ) -> Result<crate::client::SnapshotStream, ClientError> {
-        self.transport.snapshot(consistency, crate::client::SnapshotFormat::Kvctl).await
+        self.transport.snapshot(consistency, None).await
     }
 }
 

@@ -4,6 +4,8 @@
 pub(crate) mod background;
 mod checkpoint;
 pub(crate) mod observed;
+#[cfg(feature = "server")]
+pub(crate) mod replay;
 pub(crate) mod snapshot_keys;
 
 use std::io::{self, BufRead, BufReader, BufWriter, Read, Write};
@@ -204,10 +206,14 @@ pub fn read_summary(input: &mut dyn Read) -> io::Result<SnapshotSummary> {
 /// The [version](StateMachine::state_version) of the state that begins with these bytes.
 #[must_use]
 pub fn read_state_version(beginning: &[u8]) -> u16 {
+    read_head(beginning).level().0
+}
+
+fn read_head(beginning: &[u8]) -> SnapshotCounter {
     let mut counter = SnapshotCounter::default();
     // Only the first record is needed, so a truncated later one is no error.
     let _ = each_record(&mut &*beginning, |record| counter.take(record));
-    counter.level().0
+    counter
 }
 
 /// Hands over every record, in order.

@@ -185,6 +185,7 @@ impl EventLoop {
         let resumed = server.failover.observe(&events, server.settings.tick, running.node());
         *now = server.local.started.elapsed();
         server.meter.on_progress(*now);
+        server.feed.after_turn(&mut server.local, *now);
         write_time.into_iter().for_each(|took| server.on_log_write(*now, took));
         completions.retain(|completion| !server.maintenance.on_completion(completion, *now));
         if self.service.after_turn(server, *now, &events, completions) {

@@ -39,6 +39,7 @@ mod etcd_data;
 mod event_loop;
 mod events;
 mod failover;
+mod feed;
 mod free_memory;
 mod host;
 mod inbox;

@@ -17,6 +17,7 @@ use super::comparison::state::Comparison;
 use super::error::Failures;
 use super::events::event_log::EventLog;
 use super::failover::Failover;
+use super::feed::Feed;
 use super::inbox::Inbox;
 use super::local::LocalMember;
 use super::meter::Meter;
@@ -50,6 +51,7 @@ pub(super) struct Server {
     pub(super) failover: Failover,
     pub(super) maintenance: Maintenance,
     pub(super) comparison: Comparison,
+    pub(super) feed: Feed,
     pub(super) inbox: Inbox,
     pub(super) meter: Meter,
     pub(super) sync_policy: SyncPolicy,
@@ -86,6 +88,7 @@ impl Server {
             failover: Failover::default(),
             maintenance: Maintenance::new(config.history, settings.heartbeat()),
             comparison: Comparison::default(),
+            feed: Feed::default(),
             inbox: Inbox::new(wake),
             meter: Meter::new(&config.node),
             sync_policy: SyncPolicy::new(config.wal.mode),

@@ -52,7 +52,9 @@ impl Operation {
                     | Inspection::Overview(_),
                 )
                 | Admin::Cluster(_) => Need::AnyUser,
-                Admin::Inspect(Inspection::Log { .. } | Inspection::Metrics)
+                Admin::Inspect(
+                    Inspection::Log { .. } | Inspection::Feed { .. } | Inspection::Metrics,
+                )
                 | Admin::Snapshot(_)
                 | Admin::ChangeMembers(_)
                 | Admin::ChangeByNumber(_)

@@ -116,7 +116,7 @@ impl From<Keys> for Scope {
 /// An operator's request.
 #[derive(Clone, Debug)]
 pub enum Admin {
-    /// Reports on this server, with or without a leader.
+    /// Reports on this server. Only the feed needs a leader.
     Inspect(Inspection),
     /// Returns the whole state, for a backup.
     Snapshot(Consistency),
@@ -167,6 +167,11 @@ pub enum Inspection {
         from: u64,
         /// The maximum number of entries.
         limit: u32,
+    },
+    /// Committed entries of its log. This is a linearizable read.
+    Feed {
+        /// The index before the first one.
+        after: u64,
     },
 }
 
@@ -365,6 +370,7 @@ impl Operation {
             Operation::Propose(_) => Access::Write,
             Operation::Lease(_) => Access::LeaderRead,
             Operation::Admin(admin) => match **admin {
+                Admin::Inspect(Inspection::Feed { .. }) => Access::LinearizableRead,
                 Admin::Inspect(_) | Admin::Cluster(Consistency::Stale) => Access::Local,
                 Admin::Snapshot(consistency) | Admin::Cluster(consistency) => consistency.into(),
                 Admin::ChangeMembers(_)

@@ -17,6 +17,7 @@ use crate::store::{
     Unloaded, View, WriteResult,
 };
 use crate::wire::details::DetailReport;
+use crate::wire::feed::FeedPage;
 use crate::wire::lease::LeasePage;
 use crate::wire::query::FeatureReport;
 use crate::wire::response::{self, LogEntries, StatusReport};
@@ -72,6 +73,8 @@ pub enum Report {
     Details(Box<DetailReport>),
     /// Log entries.
     Log(LogEntries),
+    /// Committed log entries.
+    Feed(FeedPage),
     /// The metrics of the server.
     Metrics(Box<ServerMetrics>),
     /// The members with their own reports.
@@ -143,7 +146,7 @@ pub struct ClusterReport {
     pub level: FeatureLevel,
     /// How full this server's store is.
     pub storage: StorageUsage,
-    /// The alarms that clients have raised.
+    /// The alarms that are raised.
     pub raised_alarms: Alarms,
     /// The number of the leader, while it refuses writes because its disk is full or the quota is
     /// reached.
@@ -154,7 +157,7 @@ pub struct ClusterReport {
 }
 
 impl ClusterReport {
-    /// The alarms that clients have raised, and that of a leader without space.
+    /// The alarms that are raised, and that of a leader without space.
     #[must_use]
     pub fn alarms(&self) -> BTreeSet<Alarm> {
         let no_space = self.no_space.map(|member| Alarm { kind: AlarmKind::NoSpace, member });

@@ -90,10 +90,12 @@ impl Kind {
     pub const CERTIFICATES: Kind = Kind(0x30);
     /// Read the server's version, free disk space and settings. From version 5 on.
     pub const DETAILS: Kind = Kind(0x31);
-    /// A request for the whole state in etcd's format. It needs version 6.
-    pub const ETCD_SNAPSHOT: Kind = Kind(0x32);
+    /// A request for the whole state in another format. It needs version 6.
+    pub const EXPORT: Kind = Kind(0x32);
     /// Read what fills the store. From version 6 on.
     pub const USAGE: Kind = Kind(0x33);
+    /// A request for committed log entries. It needs version 6.
+    pub const FEED: Kind = Kind(0x34);
 
     /// Answer to `GET`.
     pub const VALUE: Kind = Kind(0x20);
@@ -127,6 +129,8 @@ impl Kind {
     pub const USAGE_REPORT: Kind = Kind(0x2e);
     /// Answer to any request that could not be served.
     pub const ERROR: Kind = Kind(0x2f);
+    /// The response to `FEED`.
+    pub const FEED_PAGE: Kind = Kind(0x60);
 
     /// The first of the numbers that belong to messages between servers.
     pub const PEER_FIRST: Kind = Kind(0x40);

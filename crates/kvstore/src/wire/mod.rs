@@ -23,6 +23,8 @@ pub mod details;
 #[cfg(feature = "service")]
 #[doc(hidden)]
 pub mod digest;
+#[doc(hidden)]
+pub mod feed;
 #[cfg(feature = "service")]
 #[doc(hidden)]
 pub mod forward;

@@ -33,20 +33,30 @@ impl Message for SnapshotRequest {
     }
 }
 
-/// Requests the whole state as one of etcd's snapshot files, which the parts then contain.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+/// Requests the whole state in another format, which the parts then contain.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[doc(hidden)]
-pub struct EtcdSnapshotRequest(pub SnapshotRequest);
+pub struct ExportRequest(pub SnapshotRequest, pub ExportFormat);
 
-impl Message for EtcdSnapshotRequest {
-    const KIND: Kind = Kind::ETCD_SNAPSHOT;
+/// The formats of an [`ExportRequest`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[doc(hidden)]
+pub enum ExportFormat {
+    /// One of etcd's snapshot files.
+    Etcd,
+    /// All of the replicated state, so that later log entries can be applied to it.
+    Replica,
+}
+
+impl Message for ExportRequest {
+    const KIND: Kind = Kind::EXPORT;
 
     fn encode_body(&self, out: &mut BytesMut) {
-        self.0.encode_body(out);
+        codec::append(out, self);
     }
 
-    fn decode_body(body: &Bytes) -> Result<EtcdSnapshotRequest, DecodeError> {
-        SnapshotRequest::decode_body(body).map(EtcdSnapshotRequest)
+    fn decode_body(body: &Bytes) -> Result<ExportRequest, DecodeError> {
+        codec::exact("Export", body)
     }
 }
 

@@ -20,12 +20,13 @@ use crate::store::watch::WatchFilter;
 use crate::store::{FeatureLevel, HistoryPosition, Keys, View};
 use crate::transport::command_buffer::CommandBuffer;
 use crate::wire::details::Details;
+use crate::wire::feed::FeedRequest;
 use crate::wire::frame::{Frame, Kind, Message};
 use crate::wire::handshake::level_of_version;
 use crate::wire::query::{PinnedRevision, QuerySubject, ScanAt, Watch};
 use crate::wire::read_txn::ReadTxn;
 use crate::wire::request::{Consistency, Request, Route, Scan, Selection, Write};
-use crate::wire::snapshot::{EtcdSnapshotRequest, SnapshotRequest};
+use crate::wire::snapshot::{ExportFormat, ExportRequest, SnapshotRequest};
 use crate::wire::tls::Certificates;
 use crate::wire::{
     DecodeError, PROTOCOL_VERSION_DETAILS, PROTOCOL_VERSION_LARGE, PROTOCOL_VERSION_READ_TXN,
@@ -41,8 +42,8 @@ const INLINE_KEY_BYTES_MAX: usize = 52;
 pub(super) enum Query {
     /// The request is not a read of the store.
     None,
-    /// The request is for a snapshot in etcd's format.
-    EtcdSnapshot,
+    /// The request is for a snapshot in this format.
+    Export(ExportFormat),
     ShortKey(ArrayVec<u8, INLINE_KEY_BYTES_MAX>),
     Key(Box<[u8]>),
     Scan(Option<PinnedRevision>, Box<Scan>),
@@ -95,7 +96,8 @@ pub(super) fn decode(
         Kind::READ_TXN if speaks(PROTOCOL_VERSION_READ_TXN) => return read_txn(frame),
         Kind::CERTIFICATES if speaks(PROTOCOL_VERSION_TLS) => return certificates(frame),
         Kind::DETAILS if speaks(PROTOCOL_VERSION_DETAILS) => return details(frame),
-        Kind::ETCD_SNAPSHOT if speaks(PROTOCOL_VERSION_LARGE) => return etcd_snapshot(frame),
+        Kind::EXPORT if speaks(PROTOCOL_VERSION_LARGE) => return export(frame),
+        Kind::FEED if speaks(PROTOCOL_VERSION_LARGE) => return feed(frame),
         _ => {}
     }
     let request = Request::decode(frame).map_err(|error| undecodable(&error))?;
@@ -149,11 +151,17 @@ fn details(frame: &Frame) -> Result<Decoded, ServiceError> {
     Ok(inspection(Inspection::Details, timeout_ms))
 }
 
-fn etcd_snapshot(frame: &Frame) -> Result<Decoded, ServiceError> {
-    let EtcdSnapshotRequest(SnapshotRequest { timeout_ms, consistency, route }) =
-        EtcdSnapshotRequest::decode_body(&frame.body).map_err(|error| undecodable(&error))?;
+fn export(frame: &Frame) -> Result<Decoded, ServiceError> {
+    let ExportRequest(SnapshotRequest { timeout_ms, consistency, route }, format) =
+        ExportRequest::decode_body(&frame.body).map_err(|error| undecodable(&error))?;
     let operation = Operation::Admin(Box::new(Admin::Snapshot(consistency)));
-    Ok(Decoded { operation, query: Query::EtcdSnapshot, route, timeout_ms })
+    Ok(Decoded { operation, query: Query::Export(format), route, timeout_ms })
+}
+
+fn feed(frame: &Frame) -> Result<Decoded, ServiceError> {
+    let FeedRequest { timeout_ms, after } =
+        FeedRequest::decode_body(&frame.body).map_err(|error| undecodable(&error))?;
+    Ok(inspection(Inspection::Feed { after }, timeout_ms))
 }
 
 fn inspection(inspection: Inspection, timeout_ms: u32) -> Decoded {
@@ -222,7 +230,7 @@ impl Query {
     pub(super) fn authorize(&self, caller: &Caller, view: &View) -> Result<(), AuthError> {
         let scanned;
         let need = match self {
-            Query::None | Query::EtcdSnapshot => Need::Root,
+            Query::None | Query::Export(_) => Need::Root,
             Query::ShortKey(key) => Need::ReadKey(key),
             Query::Key(key) => Need::ReadKey(key),
             // The cursor only narrows the selection.
@@ -248,7 +256,7 @@ impl Query {
     #[inline]
     pub(super) fn bytes(&self) -> u64 {
         match self {
-            Query::None | Query::EtcdSnapshot | Query::ShortKey(_) => 0,
+            Query::None | Query::Export(_) | Query::ShortKey(_) => 0,
             Query::Key(key) => key.len() as u64,
             Query::Scan(_, scan) => (size_of::<Scan>() + scan.bytes()) as u64,
             Query::History(subject) => history_query_bytes(subject) as u64,

@@ -59,8 +59,8 @@ impl Native {
                 DeferredResponse::Body(ResponseBody::Txn(index, txn))
             }
             body @ ResponseBody::Lease(_) if !client.has_room() => DeferredResponse::Body(body),
-            ResponseBody::Snapshot(state) if matches!(query, Query::EtcdSnapshot) => {
-                return self.send_snapshot(client, id, *state, Format::Etcd);
+            ResponseBody::Snapshot(state) if let Query::Export(format) = query => {
+                return self.send_snapshot(client, id, *state, Format::Export(format));
             }
             other => return self.send_other(client, id, other),
         };
@@ -142,7 +142,7 @@ impl Native {
             Query::Watch(filter, from, wait) => {
                 self.begin_watch(client, id, (*filter, from, wait), view, memory);
             }
-            Query::None | Query::EtcdSnapshot => self.clients.fail(client, id, &mismatch()),
+            Query::None | Query::Export(_) => self.clients.fail(client, id, &mismatch()),
         }
     }
 
@@ -248,6 +248,7 @@ impl Native {
                 Report::Certificates(report) => return clients.respond(client, id, &report),
                 Report::Details(report) => return clients.respond(client, id, &*report),
                 Report::Log(entries) => return clients.respond(client, id, &entries),
+                Report::Feed(page) => return clients.respond(client, id, &page),
                 // No frame requests them.
                 Report::Metrics(_) | Report::Overview(_) => return,
             },

@@ -20,14 +20,14 @@ use crate::frontend::admin::too_many_downloads;
 use crate::store::{FeatureLevel, Store};
 use crate::wire::frame::{self, FRAME_BYTES_MAX};
 use crate::wire::response::{ErrorCode, ErrorReply};
-use crate::wire::snapshot::{SNAPSHOT_PART_BYTES_MAX, SnapshotPart};
+use crate::wire::snapshot::{ExportFormat, SNAPSHOT_PART_BYTES_MAX, SnapshotPart};
 
 /// How a state is encoded.
 #[derive(Clone, Copy)]
 pub(super) enum Format {
     /// For a program that has this feature level.
     Kvctl(FeatureLevel),
-    Etcd,
+    Export(ExportFormat),
 }
 
 impl Native {
@@ -103,7 +103,10 @@ fn write(
     let mut out = PartWriter { parts, hash, state_bytes: 0, buffer };
     let written = match format {
         Format::Kvctl(level) => <Store as StateMachine>::write(image.into_backup(level), &mut out),
-        Format::Etcd => EtcdBackup::new(point, &image).and_then(|it| it.write(&mut out)),
+        Format::Export(ExportFormat::Replica) => <Store as StateMachine>::write(image, &mut out),
+        Format::Export(ExportFormat::Etcd) => {
+            EtcdBackup::new(point, &image).and_then(|it| it.write(&mut out))
+        }
     };
     let last = match written.and_then(|()| out.flush()) {
         Ok(()) => {

@@ -177,6 +177,11 @@ impl SnapshotCounter {
         self.summary.map_or(FeatureLevel::BASE, |summary| summary.level)
     }
 
+    /// The revision that the first record has named.
+    pub(crate) fn revision(&self) -> Option<Revision> {
+        self.summary.map(|summary| summary.revision)
+    }
+
     /// What there is, once the last record was taken.
     pub fn finish(self) -> Result<SnapshotSummary, RestoreError> {
         let summary = self.summary.filter(|_| self.is_complete);

@@ -45,6 +45,8 @@ pub(in crate::node) struct Snapshots {
     pub(super) postponed_bytes: Option<u64>,
     /// The size of the attachments, which a follower must receive together with a snapshot.
     pub(super) attached_bytes: u64,
+    /// A reader other than a follower needs the entries after this one.
+    pub(super) held_after: Option<Index>,
     /// An older snapshot may have attachments, even if the state has none now.
     pub(super) has_had_attachments: bool,
     /// Draws the distances between them.
@@ -80,6 +82,7 @@ impl Snapshots {
             due_at_bytes: 0,
             postponed_bytes: None,
             attached_bytes: 0,
+            held_after: None,
             has_had_attachments: false,
             random: Random::new(seed),
             wanted: false,

@@ -142,13 +142,22 @@ impl Node {
             0 => snapshot,
             tail => byte_offsets.index_before(bytes_at_snapshot, tail).unwrap_or(start),
         };
-        let pinned = self.pinned().unwrap_or(snapshot);
+        let pinned = self.kept_after().unwrap_or(snapshot);
         // A follower that is too slow to ever catch up must not fill the disk.
         let limit = match self.config.pinned_bytes_max.max(self.snapshots.attached_bytes) {
             0 => Some(snapshot),
             pinned => byte_offsets.index_before(byte_offsets.total_bytes(), pinned),
         };
         self.compact_to(tail.min(pinned).max(limit.unwrap_or(start)).min(snapshot));
+    }
+
+    /// Keeps the entries after `index`, within the same limits as for a follower that lags.
+    pub(crate) fn hold_log_after(&mut self, index: Option<Index>) {
+        self.snapshots.held_after = index;
+    }
+
+    fn kept_after(&self) -> Option<Index> {
+        self.pinned().into_iter().chain(self.snapshots.held_after).min()
     }
 
     /// The bytes of log that are kept before a snapshot.
@@ -161,7 +170,7 @@ impl Node {
     pub(crate) fn release_log(&mut self, index: Index) {
         let intact = self.snapshots.offerable().filter(|_| self.snapshots.may_apply());
         let Some(snapshot) = intact else { return };
-        self.compact_to(index.min(self.pinned().unwrap_or(index)).min(snapshot.position.index));
+        self.compact_to(index.min(self.kept_after().unwrap_or(index)).min(snapshot.position.index));
         self.assert_invariants();
     }
 

@@ -11,6 +11,7 @@ mod auth;
 mod certificates;
 mod details;
 mod digest;
+mod feed;
 mod forwarding;
 mod handshakes;
 mod history;
@@ -138,5 +139,6 @@ fn every_message_has_the_bytes_that_were_released() {
     repair::add(&mut golden);
     digest::add(&mut golden);
     usage::add(&mut golden);
+    feed::add(&mut golden);
     golden.check();
 }

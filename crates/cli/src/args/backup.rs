@@ -1,0 +1,220 @@
+//! The arguments of `backup` and `revert`.
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use bytes::Bytes;
+use clap::builder::{OsStringValueParser, TypedValueParser};
+use clap::{ArgGroup, Args, Subcommand};
+use clap_complete::engine::ArgValueCompleter;
+use kvstore::Revision;
+
+use super::lease::FenceArgs;
+use super::recovery::SnapshotFormat;
+use super::values;
+use crate::backup::{Destination, time};
+use crate::completion;
+
+/// `backup`.
+#[derive(Args, Debug)]
+#[command(
+    subcommand_required = true,
+    arg_required_else_help = true,
+    disable_help_subcommand = true,
+    after_help = "\
+Examples:
+  kvctl backup run /mnt/backup/kvctl
+  kvctl backup list /mnt/backup/kvctl
+  kvctl backup extract /mnt/backup/kvctl before.snapshot --time '10m ago'
+
+An archive has base snapshots and every change after them, so it can restore any moment.
+
+Guide: kvctl help backup"
+)]
+pub(crate) struct BackupArgs {
+    #[command(subcommand)]
+    pub(crate) command: BackupCommand,
+}
+
+/// What is done with an archive.
+#[derive(Debug, Subcommand)]
+pub(crate) enum BackupCommand {
+    /// Keep an archive of the cluster current, until stopped
+    Run(BackupRunArgs),
+    /// Show the revisions and times that an archive can restore
+    #[command(after_help = "\
+Examples:
+  kvctl backup list /mnt/backup/kvctl
+  kvctl backup list s3://backups/kvctl -o json
+
+It reads only a few files, and needs neither a cluster nor a key.")]
+    List(ArchiveArgs),
+    /// Read every file of an archive, and check it
+    Verify(VerifyArchiveArgs),
+    /// Write one moment of an archive to a snapshot file
+    Extract(ExtractArgs),
+}
+
+/// Which archive.
+#[derive(Args, Debug)]
+pub(crate) struct ArchiveArgs {
+    /// The archive: a directory, or s3://BUCKET/PREFIX
+    #[arg(value_name = "DEST", value_parser = destination())]
+    destination: Destination,
+    #[command(flatten)]
+    s3: S3Args,
+}
+
+impl ArchiveArgs {
+    pub(crate) fn source(&self) -> (&Destination, &S3Args) {
+        (&self.destination, &self.s3)
+    }
+}
+
+/// How S3 is reached.
+#[derive(Args, Debug)]
+pub(crate) struct S3Args {
+    /// URL of a service with S3's API [default: AWS_ENDPOINT_URL, or Amazon S3]
+    #[arg(long, value_name = "URL")]
+    pub(crate) s3_endpoint: Option<String>,
+    /// AWS credentials file [default: AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY]
+    #[arg(long, value_name = "FILE")]
+    pub(crate) s3_credentials: Option<PathBuf>,
+}
+
+/// How an archive is decrypted.
+#[derive(Args, Debug, Default)]
+pub(crate) struct ReadArchiveArgs {
+    /// File with a private age key, for an encrypted archive; may be repeated
+    #[arg(long, value_name = "FILE")]
+    pub(crate) identity: Vec<PathBuf>,
+}
+
+/// `backup run`.
+#[derive(Args, Debug)]
+#[command(after_help = "\
+Examples:
+  kvctl backup run /mnt/backup/kvctl
+  kvctl backup run s3://backups/kvctl --keep 30d --metrics 127.0.0.1:9379
+  kvctl backup run s3://backups/kvctl --recipient \"$(age-keygen -y key.txt)\"
+
+It follows failovers, waits while the cluster or the storage is unavailable, and continues where
+an earlier run has stopped. With auth, it needs the role root.")]
+pub(crate) struct BackupRunArgs {
+    #[command(flatten)]
+    pub(crate) archive: ArchiveArgs,
+    /// Keep every moment of this period restorable, and delete older files
+    #[arg(long, value_name = "DURATION", default_value = "7d", value_parser = period)]
+    pub(crate) keep: Duration,
+    /// Write the latest changes this often
+    #[arg(long, value_name = "DURATION", default_value = "5s", value_parser = values::duration)]
+    pub(crate) interval: Duration,
+    /// Write a new base snapshot at least this often
+    #[arg(long, value_name = "DURATION", default_value = "1d", value_parser = period)]
+    pub(crate) base_every: Duration,
+    /// Encrypt to this public age key; may be repeated
+    #[arg(long, value_name = "KEY")]
+    pub(crate) recipient: Vec<String>,
+    /// Serve Prometheus metrics at /metrics on this address
+    #[arg(long, value_name = "HOST:PORT")]
+    pub(crate) metrics: Option<String>,
+}
+
+/// `backup verify`.
+#[derive(Args, Debug)]
+#[command(after_help = "\
+Examples:
+  kvctl backup verify /mnt/backup/kvctl
+  kvctl backup verify s3://backups/kvctl --identity key.txt
+
+Prints what the intact files can restore. Exits with code 10 if a file is missing or damaged.")]
+pub(crate) struct VerifyArchiveArgs {
+    #[command(flatten)]
+    pub(crate) archive: ArchiveArgs,
+    #[command(flatten)]
+    pub(crate) keys: ReadArchiveArgs,
+}
+
+/// `backup extract`.
+#[derive(Args, Debug)]
+#[command(after_help = "\
+Examples:
+  kvctl backup extract /mnt/backup/kvctl latest.snapshot
+  kvctl backup extract /mnt/backup/kvctl before.snapshot --rev 1041
+  kvctl backup extract /mnt/backup/kvctl before.snapshot --time '2026-12-27 14:05'
+  kvctl backup extract s3://backups/kvctl before.db --time '10m ago' --format etcd
+
+Create a cluster from FILE with `kvctl snapshot restore`. A time without a zone is local.")]
+pub(crate) struct ExtractArgs {
+    #[command(flatten)]
+    pub(crate) archive: ArchiveArgs,
+    /// File to create, which must not exist, or - for standard output
+    #[arg(value_name = "FILE")]
+    pub(crate) file: PathBuf,
+    /// Extract this revision [default: the latest]
+    #[arg(long, value_name = "N", value_parser = revision, conflicts_with = "time")]
+    pub(crate) rev: Option<Revision>,
+    /// Extract the state at this time, such as '2026-12-27 14:05' or '10m ago'
+    #[arg(long, value_name = "TIME", value_parser = time::parse)]
+    pub(crate) time: Option<u64>,
+    /// Format of the file
+    #[arg(long, value_enum, default_value_t)]
+    pub(crate) format: SnapshotFormat,
+    #[command(flatten)]
+    pub(crate) keys: ReadArchiveArgs,
+}
+
+/// `revert`.
+#[derive(Args, Debug)]
+#[command(
+    group(ArgGroup::new("moment").args(["rev", "time"]).required(true)),
+    after_help = "\
+Examples:
+  kvctl revert --prefix app/ --rev 1041
+  kvctl revert --prefix app/ --rev 1041 --dry-run
+  kvctl revert --prefix app/ --time '10m ago' --from /mnt/backup/kvctl
+
+It lists the keys that it would create (+), change (~) and delete (-), and asks for confirmation.
+A key that changes after that list is left alone, and the exit code is then 5. A key whose lease
+has ended is skipped (!). The keys are written one by one, as new revisions."
+)]
+pub(crate) struct RevertArgs {
+    /// Revert the keys with this prefix
+    #[arg(long, value_name = "PREFIX", value_parser = values::raw())]
+    #[arg(add = ArgValueCompleter::new(completion::keys))]
+    pub(crate) prefix: Bytes,
+    /// Return to the state at this revision, which is one before the mistake
+    #[arg(long, value_name = "N", value_parser = revision)]
+    pub(crate) rev: Option<Revision>,
+    /// Return to the state at this time; needs --from
+    #[arg(long, value_name = "TIME", value_parser = time::parse, requires = "from")]
+    pub(crate) time: Option<u64>,
+    /// Read that state from an archive [default: the history of the cluster]
+    #[arg(long, value_name = "DEST", value_parser = destination())]
+    pub(crate) from: Option<Destination>,
+    /// Only list the changes
+    #[arg(long)]
+    pub(crate) dry_run: bool,
+    #[command(flatten)]
+    pub(crate) s3: S3Args,
+    #[command(flatten)]
+    pub(crate) keys: ReadArchiveArgs,
+    #[command(flatten)]
+    pub(crate) fences: FenceArgs,
+}
+
+fn destination() -> impl TypedValueParser<Value = Destination> {
+    OsStringValueParser::new().try_map(Destination::parse)
+}
+
+fn revision(text: &str) -> Result<Revision, &'static str> {
+    text.trim().parse().ok().filter(|it| *it > 0).map(Revision).ok_or("expected a number from 1")
+}
+
+/// A bare number is refused: `--keep 7` more likely means days than seconds.
+fn period(text: &str) -> Result<Duration, String> {
+    match text.trim().parse::<u64>() {
+        Ok(_) => Err("add a unit, such as 12h or 7d".to_owned()),
+        Err(_) => values::ttl(text),
+    }
+}

@@ -1,0 +1,251 @@
+//! Reads and writes the files of an archive, and retries while its storage is unavailable.
+
+use std::collections::BTreeMap;
+use std::io::{self, Cursor, Read};
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicBool, AtomicU64};
+use std::thread::sleep;
+use std::time::{Duration, Instant};
+
+use kvstore::wire::feed::Changes;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+use super::envelope::{self, Envelope};
+use super::error::ArchiveError;
+use super::keys::Keys;
+use super::layout::{Base, FileName, Segment, SegmentId};
+use super::prefetch::prefetch;
+use super::storage::{self, Created, Destination, Page, Storage, StorageError};
+use crate::args::{ReadArchiveArgs, S3Args};
+use crate::failure::Failure;
+use crate::snapshot::Console;
+
+/// A storage that has never responded is probably misconfigured, so it gets little time.
+const FIRST_PATIENCE: Duration = Duration::from_secs(2);
+const PATIENCE: Duration = Duration::from_mins(2);
+const PAUSE_MIN: Duration = Duration::from_millis(100);
+const PAUSE_MAX: Duration = Duration::from_secs(2);
+
+/// A failure that persists is reported again after this time.
+const WARN_EVERY: Duration = Duration::from_mins(1);
+
+/// With 1,000 files in each page, this is enough for several years of segments.
+const PAGES_MAX: u32 = 50_000;
+
+const PARTS_AHEAD: usize = 3;
+pub(super) const SEGMENTS_AHEAD: usize = 8;
+
+pub(super) struct Archive {
+    storage: Box<dyn Storage>,
+    pub(super) keys: Keys,
+    pub(super) console: Console,
+    has_responded: AtomicBool,
+    /// No failure of the storage is final.
+    retries_forever: AtomicBool,
+    pub(super) failed_requests: AtomicU64,
+    pub(super) written_bytes: AtomicU64,
+}
+
+impl Archive {
+    pub(super) fn new(storage: Box<dyn Storage>, keys: Keys, console: Console) -> Arc<Archive> {
+        let (has_responded, retries_forever, failed_requests, written_bytes) = Default::default();
+        Arc::new(Archive {
+            storage,
+            keys,
+            console,
+            has_responded,
+            retries_forever,
+            failed_requests,
+            written_bytes,
+        })
+    }
+
+    pub(super) fn open(
+        (destination, s3): (&Destination, &S3Args),
+        args: &ReadArchiveArgs,
+        console: &Console,
+    ) -> Result<Arc<Archive>, Failure> {
+        let keys = Keys::for_reading(&args.identity)?;
+        Ok(Archive::new(storage::open(destination, s3)?, keys, console.clone()))
+    }
+
+    pub(super) fn retry_forever(&self) {
+        self.retries_forever.store(true, Relaxed);
+    }
+
+    /// The full path or URL of a file, or of the archive if `path` is empty.
+    pub(super) fn location(&self, path: &str) -> String {
+        self.storage.location(path)
+    }
+
+    pub(super) fn missing(&self, name: impl FileName) -> ArchiveError {
+        ArchiveError::Missing(self.location(&name.path()))
+    }
+
+    fn request<T>(
+        &self,
+        path: &str,
+        attempt: impl Fn(&dyn Storage) -> Result<T, StorageError>,
+    ) -> Result<T, ArchiveError> {
+        let (start, mut pause, mut warn_at) = (Instant::now(), PAUSE_MIN, FIRST_PATIENCE);
+        loop {
+            let error = match attempt(&*self.storage) {
+                Ok(result) => {
+                    self.has_responded.store(true, Relaxed);
+                    return Ok(result);
+                }
+                Err(error) => error,
+            };
+            self.failed_requests.fetch_add(1, Relaxed);
+            let patience = if self.has_responded.load(Relaxed) { PATIENCE } else { FIRST_PATIENCE };
+            let may_retry = error.is_transient && start.elapsed() < patience;
+            let error = ArchiveError::Storage(self.location(path), error.text);
+            if !may_retry && !self.retries_forever.load(Relaxed) {
+                return Err(error);
+            }
+            if start.elapsed() >= warn_at {
+                self.console.warn(&format!("{error}; retrying"));
+                warn_at += WARN_EVERY;
+            }
+            sleep(pause);
+            pause = PAUSE_MAX.min(2 * pause);
+        }
+    }
+
+    /// Prepares the storage for writing.
+    pub(super) fn prepare(&self, directories: &[&str]) -> Result<(), ArchiveError> {
+        directories.iter().try_for_each(|path| self.request(path, |it| it.prepare(path)))
+    }
+
+    /// The files of one kind, with their sizes. Files with other names are ignored.
+    pub(super) fn list<Name: FileName>(&self) -> Result<BTreeMap<Name, u64>, ArchiveError> {
+        let parse = |text: &str| text.parse().ok().filter(|it: &Name| it.to_string() == text);
+        let (mut listed, mut token) = (BTreeMap::new(), None);
+        for _ in 0..PAGES_MAX {
+            let list = |storage: &dyn Storage| storage.list(Name::DIRECTORY, token.as_deref());
+            let Page { files, next } = self.request(Name::DIRECTORY, list)?;
+            listed.extend(files.iter().filter_map(|(name, bytes)| Some((parse(name)?, *bytes))));
+            match next {
+                None => return Ok(listed),
+                _ if next == token => break,
+                _ => token = next,
+            }
+        }
+        Err(ArchiveError::Storage(self.location(Name::DIRECTORY), "its list does not end".into()))
+    }
+
+    pub(super) fn exists(&self, name: impl FileName) -> Result<bool, ArchiveError> {
+        self.request(&name.path(), |it| it.exists(&name.path()))
+    }
+
+    pub(super) fn remove(&self, path: &str) -> Result<(), ArchiveError> {
+        self.request(path, |it| it.remove(path))
+    }
+
+    /// Reads a file. If `cluster_id` is given, it must belong to that cluster.
+    pub(super) fn read<T: DeserializeOwned>(
+        &self,
+        name: impl FileName,
+        cluster_id: Option<&str>,
+    ) -> Result<Envelope<T>, ArchiveError> {
+        let path = name.path();
+        let bytes = self.request(&path, |it| it.read(&path))?.ok_or_else(|| self.missing(name))?;
+        let file = Envelope::decode(&bytes, &path, self.location(&path))?;
+        match cluster_id.is_none_or(|id| id == file.cluster_id()) {
+            true => Ok(file),
+            false => Err(file.damaged("it belongs to another cluster")),
+        }
+    }
+
+    pub(super) fn encode(
+        &self,
+        (name, cluster_id): (impl FileName, &str),
+        content: &impl Serialize,
+        body: &[u8],
+    ) -> Result<Vec<u8>, ArchiveError> {
+        envelope::encode((&name.path(), cluster_id), content, body, &self.keys)
+            .map_err(|error| ArchiveError::Storage(self.location(&name.path()), error.to_string()))
+    }
+
+    pub(super) fn try_create(&self, path: &str, file: &[u8]) -> Result<Created, ArchiveError> {
+        self.request(path, |it| it.create(path, file))
+    }
+
+    /// Creates a file. If it exists with the same bytes, an earlier attempt has succeeded.
+    pub(super) fn create(&self, name: impl FileName, file: &[u8]) -> Result<(), ArchiveError> {
+        let path = name.path();
+        if self.try_create(&path, file)? == Created::Exists
+            && self.request(&path, |it| it.read(&path))?.is_none_or(|found| found != file)
+        {
+            return Err(ArchiveError::Conflict(self.location(&path)));
+        }
+        self.written_bytes.fetch_add(file.len() as u64, Relaxed);
+        Ok(())
+    }
+
+    /// Decodes the body of a segment.
+    pub(super) fn changes(&self, file: &Envelope<Segment>) -> Result<Changes, ArchiveError> {
+        let (body, Segment { after, end, .. }) = (file.body(&self.keys)?, file.content());
+        let changes = match body.is_empty() {
+            true => Changes::default(),
+            false => Changes::from_bytes(&body).map_err(|error| file.damaged(error))?,
+        };
+        match after.checked_add(changes.entries.len() as u64) == Some(end.index) {
+            true => Ok(changes),
+            false => Err(file.damaged("its entries do not match its header")),
+        }
+    }
+
+    /// The segments from `first` through `last` of one chain.
+    pub(super) fn segments(
+        self: &Arc<Self>,
+        (first, last): (SegmentId, SegmentId),
+        cluster_id: &str,
+    ) -> impl Iterator<Item = Result<(Envelope<Segment>, Changes), ArchiveError>> + use<> {
+        let (archive, cluster_id) = (Arc::clone(self), cluster_id.to_owned());
+        let ids = (first.number..=last.number).map(move |number| SegmentId { number, ..first });
+        prefetch(ids, SEGMENTS_AHEAD, move |id| {
+            let file = archive.read(id, Some(&cluster_id))?;
+            archive.changes(&file).map(|changes| (file, changes))
+        })
+    }
+
+    /// Passes the state in a base to `read`. The outer error is that of a part, and the inner one
+    /// that of `read`. `on_read` gets the size of each part.
+    pub(super) fn read_base<T>(
+        self: &Arc<Self>,
+        (base, cluster_id): (&Base, &str),
+        on_read: &dyn Fn(u64),
+        read: impl FnOnce(&mut dyn Read) -> io::Result<T>,
+    ) -> Result<io::Result<T>, ArchiveError> {
+        let (archive, cluster_id) = (Arc::clone(self), cluster_id.to_owned());
+        let parts = prefetch(base.part_ids(), PARTS_AHEAD, move |id| {
+            archive.read::<()>(id, Some(&cluster_id))?.body(&archive.keys)
+        });
+        let parts = parts.inspect(|part| part.iter().for_each(|it| on_read(it.len() as u64)));
+        let mut reader = PartsReader { parts, part: Cursor::default(), error: None };
+        let result = read(&mut reader);
+        reader.error.map_or(Ok(result), Err)
+    }
+}
+
+struct PartsReader<Parts> {
+    parts: Parts,
+    part: Cursor<Vec<u8>>,
+    error: Option<ArchiveError>,
+}
+
+impl<Parts: Iterator<Item = Result<Vec<u8>, ArchiveError>>> Read for PartsReader<Parts> {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        while self.part.position() == self.part.get_ref().len() as u64 {
+            match self.parts.next() {
+                Some(Ok(part)) => self.part = Cursor::new(part),
+                Some(Err(error)) => return Err(io::Error::other(self.error.insert(error).clone())),
+                None => break,
+            }
+        }
+        self.part.read(buffer)
+    }
+}

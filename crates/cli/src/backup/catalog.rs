@@ -1,0 +1,191 @@
+//! What an archive can restore, according to the names of its files and a few of their headers.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use kvstore::wire::feed::Moment;
+
+use super::archive::{Archive, SEGMENTS_AHEAD};
+use super::envelope::Envelope;
+use super::error::ArchiveError;
+use super::layout::{Base, BaseId, PartId, Segment, SegmentId};
+use super::prefetch::prefetch;
+use crate::exit::Exit;
+use crate::failure::Failure;
+
+/// The files that are kept. Those that wait to be deleted are left out.
+#[derive(Debug)]
+pub(super) struct Catalog {
+    pub(super) cluster_id: String,
+    /// The last segment that is intact.
+    pub(super) head: (SegmentId, Segment),
+    /// Each file with its size.
+    pub(super) segments: BTreeMap<SegmentId, u64>,
+    pub(super) parts: BTreeMap<PartId, u64>,
+    /// The bases whose descriptions are intact, oldest first.
+    pub(super) bases: Vec<Base>,
+    /// What is wrong with descriptions, and with the segments after `head`.
+    pub(super) problems: Vec<ArchiveError>,
+}
+
+/// Consecutive moments that can be restored.
+#[derive(Debug)]
+pub(super) struct Range {
+    /// Oldest first, and at least one.
+    pub(super) bases: Vec<Base>,
+    pub(super) first: Moment,
+    pub(super) last: Moment,
+    /// The cluster was still in the state of `last` at this time.
+    pub(super) until_ms: u64,
+    /// The last segment that a replay reads, if there is one.
+    pub(super) last_segment: Option<SegmentId>,
+    /// The problem that ends it, if that is neither a gap nor the end of the archive.
+    pub(super) problem: Option<ArchiveError>,
+}
+
+impl Catalog {
+    /// Returns `None` if there is no segment.
+    pub(super) fn read(archive: &Arc<Archive>) -> Result<Option<Catalog>, ArchiveError> {
+        let mut segments = archive.list::<SegmentId>()?;
+        fill_holes(archive, &mut segments)?;
+        let mut problems = Vec::new();
+        let Some((id, file)) = read_head(archive, &segments, &mut problems)? else {
+            return problems.pop().map_or(Ok(None), Err);
+        };
+        let (cluster_id, head) = (file.cluster_id().to_owned(), (id, file.into_content()));
+        // The other files are listed later, so they include all that `head` refers to.
+        let Segment { base: newest, kept_from, .. } = head.1.clone();
+        let is_kept = |id: &BaseId| Some(*id) >= kept_from && id.segment <= head.0;
+        let mut parts = archive.list::<PartId>()?;
+        parts.retain(|id, _| is_kept(&id.base));
+        segments.retain(|id, _| Some(*id) >= kept_from.map(|base| base.segment));
+        let mut ids = archive.list::<BaseId>()?;
+        ids.extend(kept_from.map(|id| (id, 0)));
+        ids.retain(|id, _| is_kept(id) && newest.as_ref().is_none_or(|it| it.id != *id));
+        let (reader, cluster) = (Arc::clone(archive), cluster_id.clone());
+        let read = move |id| reader.read::<Base>(id, Some(&cluster));
+        let mut bases = Vec::new();
+        for base in prefetch(ids.into_keys(), SEGMENTS_AHEAD, read) {
+            match base {
+                Ok(file) => bases.push(file.into_content()),
+                Err(error) if error.is_damage() => problems.push(error),
+                Err(error) => return Err(error),
+            }
+        }
+        bases.extend(newest);
+        bases.sort_by_key(|base| base.id);
+        Ok(Some(Catalog { cluster_id, head, segments, parts, bases, problems }))
+    }
+
+    /// Like [`read`](Self::read), for a command that needs an archive.
+    pub(super) fn require(archive: &Arc<Archive>) -> Result<Catalog, Failure> {
+        let catalog = Catalog::read(archive).map_err(|error| match error.is_damage() {
+            true => Failure::from(error).detail("no revision can be restored"),
+            false => error.into(),
+        })?;
+        catalog.ok_or_else(|| {
+            Failure::new(Exit::NotFound, format!("there is no archive at {}", archive.location("")))
+                .hint("check DEST; to create an archive, run: kvctl backup run DEST")
+        })
+    }
+
+    pub(super) fn bytes(&self) -> u64 {
+        self.segments.values().chain(self.parts.values()).sum()
+    }
+
+    /// The first part of a base that is missing.
+    pub(super) fn missing_part(&self, base: &Base) -> Option<PartId> {
+        base.part_ids().find(|id| !self.parts.contains_key(id))
+    }
+
+    /// The ranges, oldest first. `is_intact` tells which of the present segments can be used.
+    pub(super) fn ranges(
+        &self,
+        archive: &Archive,
+        is_intact: impl Fn(SegmentId) -> bool,
+    ) -> Result<Vec<Range>, ArchiveError> {
+        let mut ranges = Vec::<Range>::new();
+        for base in self.bases.iter().filter(|base| self.missing_part(base).is_none()) {
+            match ranges.last_mut() {
+                Some(range)
+                    if range.last_segment >= Some(base.id.segment)
+                        && range.last.index >= base.id.index =>
+                {
+                    range.until_ms = range.until_ms.max(base.moment.time_ms);
+                    range.bases.push(base.clone());
+                }
+                _ => ranges.push(self.range_from(archive, base, &is_intact)?),
+            }
+        }
+        Ok(ranges)
+    }
+
+    fn range_from(
+        &self,
+        archive: &Archive,
+        base: &Base,
+        is_intact: &impl Fn(SegmentId) -> bool,
+    ) -> Result<Range, ArchiveError> {
+        let mut range = Range {
+            bases: vec![base.clone()],
+            first: base.moment,
+            last: base.moment,
+            until_ms: base.moment.time_ms,
+            last_segment: None,
+            problem: None,
+        };
+        let ids = std::iter::successors(Some(base.id.segment), |id| Some(id.next()));
+        let ids = ids.take_while(|id| self.segments.contains_key(id) && is_intact(*id));
+        for id in Vec::from_iter(ids).into_iter().rev() {
+            let Segment { end, is_last, .. } = match archive.read(id, Some(&self.cluster_id)) {
+                Ok(file) => file.into_content(),
+                Err(error) if error.is_damage() => {
+                    range.problem = Some(error);
+                    continue;
+                }
+                Err(error) => return Err(error),
+            };
+            if end.latest.index >= base.id.index {
+                (range.last, range.until_ms) = (end.latest, end.until_ms.max(range.until_ms));
+            }
+            if !is_last && self.segments.keys().next_back() > Some(&id) {
+                range.problem.get_or_insert_with(|| archive.missing(id.next()));
+            }
+            return Ok(Range { last_segment: Some(id), ..range });
+        }
+        range.problem.get_or_insert_with(|| archive.missing(base.id.segment));
+        Ok(range)
+    }
+}
+
+/// Returns the last intact segment.
+fn read_head(
+    archive: &Archive,
+    segments: &BTreeMap<SegmentId, u64>,
+    problems: &mut Vec<ArchiveError>,
+) -> Result<Option<(SegmentId, Envelope<Segment>)>, ArchiveError> {
+    for &id in segments.keys().rev() {
+        match archive.read::<Segment>(id, None) {
+            Ok(file) => return Ok(Some((id, file))),
+            Err(error) if error.is_damage() => problems.push(error),
+            Err(error) => return Err(error),
+        }
+    }
+    Ok(None)
+}
+
+/// A listing of a directory may lack a file that was created meanwhile, and have a later one.
+fn fill_holes(
+    archive: &Archive,
+    segments: &mut BTreeMap<SegmentId, u64>,
+) -> Result<(), ArchiveError> {
+    let pairs = segments.keys().zip(segments.keys().skip(1));
+    let holes = pairs.filter(|(id, next)| id.next() != **next).map(|(id, _)| id.next());
+    for mut id in Vec::from_iter(holes) {
+        while !segments.contains_key(&id) && archive.exists(id)? {
+            segments.insert(id, 0);
+            id = id.next();
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,130 @@
+//! The encoding that all files of an archive share.
+//!
+//! ```text
+//! "KVCTLARC"   length of the header (u32, little endian)   header   body   SHA-256 of all this
+//! ```
+//!
+//! The header is JSON, and is never encrypted. The body is compressed with zstd, and then possibly
+//! encrypted with age.
+
+use ring::digest::{SHA256, SHA256_OUTPUT_LEN, digest};
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+
+use super::error::ArchiveError;
+use super::keys::Keys;
+
+const MAGIC: &[u8; 8] = b"KVCTLARC";
+const FORMAT: u32 = 1;
+const COMPRESSION_LEVEL: i32 = 1;
+
+/// The limit of a body before compression.
+const BODY_BYTES_MAX: usize = 32 << 20;
+
+/// The limit of a file. Data that does not compress grows slightly.
+pub(super) const FILE_BYTES_MAX: u64 = BODY_BYTES_MAX as u64 + (1 << 20);
+
+#[derive(Debug, Serialize, Deserialize)]
+struct Header<T> {
+    format: u32,
+    /// The path within the archive, so that a file cannot stand in for another.
+    path: String,
+    cluster_id: String,
+    is_encrypted: bool,
+    body_bytes: usize,
+    content: T,
+}
+
+#[derive(Deserialize)]
+struct AnyHeader {
+    format: u32,
+}
+
+/// A file whose checksum is correct.
+#[derive(Debug)]
+pub(super) struct Envelope<T> {
+    /// The full path or URL, for messages.
+    pub(super) location: String,
+    header: Header<T>,
+    body: Vec<u8>,
+}
+
+pub(super) fn encode(
+    (path, cluster_id): (&str, &str),
+    content: &impl Serialize,
+    body: &[u8],
+    keys: &Keys,
+) -> std::io::Result<Vec<u8>> {
+    let (path, cluster_id, body_bytes) = (path.to_owned(), cluster_id.to_owned(), body.len());
+    let is_encrypted = keys.encrypts() && !body.is_empty();
+    let header = Header { format: FORMAT, path, cluster_id, is_encrypted, body_bytes, content };
+    let header = serde_json::to_vec(&header)?;
+    let mut file = [MAGIC.as_slice(), &(header.len() as u32).to_le_bytes(), &header].concat();
+    if !body.is_empty() {
+        let compressed = zstd::bulk::compress(body, COMPRESSION_LEVEL)?;
+        match is_encrypted {
+            true => keys.encrypt(&compressed, &mut file)?,
+            false => file.extend(compressed),
+        }
+    }
+    let checksum = digest(&SHA256, &file);
+    file.extend(checksum.as_ref());
+    Ok(file)
+}
+
+impl<T: DeserializeOwned> Envelope<T> {
+    pub(super) fn decode(file: &[u8], path: &str, location: String) -> Result<Self, ArchiveError> {
+        let damaged = |why: &str| ArchiveError::Damaged(location.clone(), why.to_owned());
+        let (content, _) = file
+            .split_last_chunk::<SHA256_OUTPUT_LEN>()
+            .filter(|(content, checksum)| digest(&SHA256, content).as_ref() == *checksum)
+            .ok_or_else(|| damaged("its checksum does not match, so it is truncated or altered"))?;
+        let (header, body) = (content.strip_prefix(MAGIC))
+            .and_then(<[u8]>::split_first_chunk)
+            .and_then(|(length, rest)| rest.split_at_checked(u32::from_le_bytes(*length) as usize))
+            .ok_or_else(|| damaged("it is not a file of an archive"))?;
+        if serde_json::from_slice(header).is_ok_and(|it: AnyHeader| it.format > FORMAT) {
+            return Err(ArchiveError::Version(location));
+        }
+        let header: Header<T> = (serde_json::from_slice(header).ok())
+            .filter(|it: &Header<T>| it.body_bytes <= BODY_BYTES_MAX)
+            .ok_or_else(|| damaged("its header is invalid"))?;
+        if header.path != path {
+            return Err(damaged(&format!("it is a copy of {}", header.path.escape_debug())));
+        }
+        Ok(Envelope { location, header, body: body.to_vec() })
+    }
+}
+
+impl<T> Envelope<T> {
+    pub(super) fn cluster_id(&self) -> &str {
+        &self.header.cluster_id
+    }
+
+    pub(super) fn is_encrypted(&self) -> bool {
+        self.header.is_encrypted
+    }
+
+    pub(super) fn content(&self) -> &T {
+        &self.header.content
+    }
+
+    pub(super) fn into_content(self) -> T {
+        self.header.content
+    }
+
+    pub(super) fn damaged(&self, why: impl ToString) -> ArchiveError {
+        ArchiveError::Damaged(self.location.clone(), why.to_string())
+    }
+
+    /// Decrypts and decompresses the body.
+    pub(super) fn body(&self, keys: &Keys) -> Result<Vec<u8>, ArchiveError> {
+        if self.header.body_bytes == 0 {
+            return Ok(Vec::new());
+        }
+        let decrypted = self.is_encrypted().then(|| keys.decrypt(&self.body, &self.location));
+        let decrypted = decrypted.transpose()?;
+        let compressed = decrypted.as_deref().unwrap_or(&self.body);
+        zstd::bulk::decompress(compressed, self.header.body_bytes).map_err(|it| self.damaged(it))
+    }
+}

@@ -1,0 +1,101 @@
+//! Encrypts to the public keys of age (recipients), and decrypts with its private keys (identities).
+
+use std::io::{self, Read, Write};
+use std::path::PathBuf;
+use std::str::FromStr;
+
+use age::{DecryptError, Decryptor, Encryptor, IdentityFile};
+
+use super::error::ArchiveError;
+use crate::failure::Failure;
+use crate::text_lines::read_small_file;
+
+/// A post-quantum key has about 2,000 characters. This is the length of a classic one.
+const RECIPIENT_NAME_CHARACTERS: usize = 62;
+
+/// A public key.
+struct Recipient {
+    name: String,
+    key: Box<dyn age::Recipient + Send + Sync>,
+}
+
+#[derive(Default)]
+pub(super) struct Keys {
+    recipients: Vec<Recipient>,
+    identities: Vec<Box<dyn age::Identity + Send + Sync>>,
+}
+
+impl Keys {
+    pub(super) fn for_writing(recipients: &[String]) -> Result<Keys, Failure> {
+        let recipients = recipients.iter().map(|text| parse_recipient(text.trim()));
+        Ok(Keys { recipients: recipients.collect::<Result<_, _>>()?, identities: Vec::new() })
+    }
+
+    pub(super) fn for_reading(files: &[PathBuf]) -> Result<Keys, Failure> {
+        let mut keys = Keys::default();
+        for path in files {
+            let text = read_small_file(path).map_err(Failure::usage)?;
+            let lines = Vec::from_iter(text.lines().map(str::trim)).join("\n");
+            let file = IdentityFile::from_buffer(lines.as_bytes()).ok();
+            let found = file.and_then(|it| it.into_identities().ok()).filter(|it| !it.is_empty());
+            keys.identities.extend(found.ok_or_else(|| {
+                Failure::usage(format!("{} is not a file of private age keys", path.display()))
+                    .hint("use the file that age-keygen wrote; its keys start with AGE-SECRET-KEY-")
+            })?);
+        }
+        Ok(keys)
+    }
+
+    pub(super) fn encrypts(&self) -> bool {
+        !self.recipients.is_empty()
+    }
+
+    pub(super) fn decrypts(&self) -> bool {
+        !self.identities.is_empty()
+    }
+
+    pub(super) fn recipient_names(&self) -> Vec<String> {
+        let mut names = Vec::from_iter(self.recipients.iter().map(|it| it.name.clone()));
+        names.sort();
+        names
+    }
+
+    pub(super) fn encrypt(&self, plain: &[u8], out: &mut Vec<u8>) -> io::Result<()> {
+        let recipients = self.recipients.iter().map(|it| &*it.key as _);
+        let encryptor = Encryptor::with_recipients(recipients).map_err(io::Error::other)?;
+        let mut writer = encryptor.wrap_output(out)?;
+        writer.write_all(plain)?;
+        writer.finish().map(drop)
+    }
+
+    pub(super) fn decrypt(&self, body: &[u8], location: &str) -> Result<Vec<u8>, ArchiveError> {
+        if !self.decrypts() {
+            return Err(ArchiveError::NoKey(location.to_owned()));
+        }
+        let damaged = |why: String| ArchiveError::Damaged(location.to_owned(), why);
+        let identities = self.identities.iter().map(|it| &**it as _);
+        let mut reader = match Decryptor::new_buffered(body).and_then(|it| it.decrypt(identities)) {
+            Ok(reader) => reader,
+            Err(DecryptError::NoMatchingKeys) => {
+                return Err(ArchiveError::WrongKey(location.to_owned()));
+            }
+            Err(error) => return Err(damaged(error.to_string())),
+        };
+        let mut plain = Vec::with_capacity(body.len());
+        reader.read_to_end(&mut plain).map_err(|error| damaged(error.to_string()))?;
+        Ok(plain)
+    }
+}
+
+/// The error does not repeat the text, which may be a private key.
+#[expect(deprecated, reason = "most existing keys of age are classic ones")]
+fn parse_recipient(text: &str) -> Result<Recipient, Failure> {
+    let classic = age::x25519::Recipient::from_str(text).map(|it| Box::new(it) as _);
+    let key =
+        classic.ok().or_else(|| Some(Box::new(text.parse::<age::pq::Recipient>().ok()?) as _));
+    let key = key.ok_or_else(|| {
+        Failure::usage("--recipient is not a public age key, which starts with age1")
+            .hint("print the public key of a key file: age-keygen -y FILE")
+    })?;
+    Ok(Recipient { name: text.chars().take(RECIPIENT_NAME_CHARACTERS).collect(), key })
+}

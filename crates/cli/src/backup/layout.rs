@@ -1,0 +1,167 @@
+//! The files of an archive, and their headers. No file is ever modified.
+//!
+//! ```text
+//! log/CHAIN-NUMBER         a segment: the log entries that follow those of the previous number
+//! parts/INDEX-SEGMENT-N    a piece of a base snapshot
+//! bases/INDEX-SEGMENT      the description of a complete base snapshot
+//! ```
+//!
+//! A chain is a sequence of segments without a gap. Its first segment is empty.
+
+use std::fmt;
+use std::str::FromStr;
+
+use kvstore::wire::feed::Moment;
+use serde::{Deserialize, Serialize};
+
+/// The name of a file within its directory.
+pub(super) trait FileName: Copy + Ord + fmt::Display + FromStr {
+    const DIRECTORY: &str;
+
+    fn path(self) -> String {
+        format!("{}/{self}", Self::DIRECTORY)
+    }
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(super) struct SegmentId {
+    pub(super) chain: u32,
+    pub(super) number: u64,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(super) struct BaseId {
+    /// The last log entry in the base.
+    pub(super) index: u64,
+    /// The segment from which a replay continues. The writer of the base wrote it just before it
+    /// requested the base, so no two attempts have the same ID.
+    pub(super) segment: SegmentId,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct PartId {
+    pub(super) base: BaseId,
+    pub(super) number: u32,
+}
+
+/// The header of a segment. Its body has the [changes](kvstore::wire::feed::Changes).
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Segment {
+    /// The index before its first entry.
+    pub(super) after: u64,
+    pub(super) end: ChainEnd,
+    /// A base that became complete with this segment. Its description is written next.
+    pub(super) base: Option<Base>,
+    /// The oldest base that is kept. Earlier files may be deleted from now on.
+    pub(super) kept_from: Option<BaseId>,
+    /// The size of the entries since the newest base.
+    pub(super) bytes_since_base: u64,
+    /// A gap follows, so the chain ends here.
+    pub(super) is_last: bool,
+}
+
+/// How far a chain reaches.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct ChainEnd {
+    /// The last entry.
+    pub(super) index: u64,
+    pub(super) term: u64,
+    /// The checksum of the last entry, unless the chain has none yet.
+    pub(super) checksum: Option<u32>,
+    /// The latest state that has a time.
+    pub(super) latest: Moment,
+    /// The cluster still had that state at this time.
+    pub(super) until_ms: u64,
+}
+
+/// The header of a file in `bases/`, which has no body.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Base {
+    pub(super) id: BaseId,
+    pub(super) moment: Moment,
+    pub(super) term: u64,
+    /// The members, in the encoding of snapshots and then in base64.
+    pub(super) configuration: String,
+    pub(super) parts: u32,
+    /// The size of the state, before compression.
+    pub(super) bytes: u64,
+    /// The beginnings of the public keys to which it is encrypted.
+    pub(super) recipients: Vec<String>,
+}
+
+impl SegmentId {
+    pub(super) const FIRST: SegmentId = SegmentId { chain: 1, number: 0 };
+
+    pub(super) fn next(self) -> SegmentId {
+        SegmentId { number: self.number.saturating_add(1), ..self }
+    }
+
+    pub(super) fn next_chain(self) -> SegmentId {
+        SegmentId { chain: self.chain.saturating_add(1), number: 0 }
+    }
+}
+
+impl Base {
+    pub(super) fn part_ids(&self) -> impl Iterator<Item = PartId> + Send + use<> {
+        let base = self.id;
+        (0..self.parts).map(move |number| PartId { base, number })
+    }
+}
+
+impl FileName for SegmentId {
+    const DIRECTORY: &str = "log";
+}
+
+impl FileName for BaseId {
+    const DIRECTORY: &str = "bases";
+}
+
+impl FileName for PartId {
+    const DIRECTORY: &str = "parts";
+}
+
+impl fmt::Display for SegmentId {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(formatter, "{:06}-{:010}", self.chain, self.number)
+    }
+}
+
+impl fmt::Display for BaseId {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(formatter, "{:020}-{}", self.index, self.segment)
+    }
+}
+
+impl fmt::Display for PartId {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(formatter, "{}-{:06}", self.base, self.number)
+    }
+}
+
+fn both<A: FromStr, B: FromStr>(texts: Option<(&str, &str)>) -> Result<(A, B), ()> {
+    texts.and_then(|(a, b)| a.parse().ok().zip(b.parse().ok())).ok_or(())
+}
+
+impl FromStr for SegmentId {
+    type Err = ();
+
+    fn from_str(text: &str) -> Result<SegmentId, ()> {
+        both(text.split_once('-')).map(|(chain, number)| SegmentId { chain, number })
+    }
+}
+
+impl FromStr for BaseId {
+    type Err = ();
+
+    fn from_str(text: &str) -> Result<BaseId, ()> {
+        both(text.split_once('-')).map(|(index, segment)| BaseId { index, segment })
+    }
+}
+
+impl FromStr for PartId {
+    type Err = ();
+
+    fn from_str(text: &str) -> Result<PartId, ()> {
+        both(text.rsplit_once('-')).map(|(base, number)| PartId { base, number })
+    }
+}

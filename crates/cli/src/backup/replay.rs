@@ -1,0 +1,291 @@
+//! Restores one moment: loads a base, and applies the log entries after it.
+
+use std::io::{self, ErrorKind};
+use std::path::Path;
+use std::sync::Arc;
+
+use base64::Engine;
+use base64::prelude::BASE64_STANDARD;
+use kvstore::wire::feed::{Changes, Moment};
+use kvstore::{Replay, Revision};
+use raft::node::{Configuration, Index, Position, SnapshotPoint, Term};
+
+use super::archive::Archive;
+use super::catalog::{Catalog, Range};
+use super::error::ArchiveError;
+use super::layout::{Base, FileName, Segment};
+use super::storage::Destination;
+use super::time::{describe, local};
+use crate::args::{ReadArchiveArgs, S3Args};
+use crate::exit::Exit;
+use crate::failure::Failure;
+use crate::scratch::scratch_for;
+use crate::snapshot::Console;
+
+/// Which state is restored.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Target {
+    Latest,
+    /// The last state with this revision.
+    Revision(Revision),
+    /// The last state that is known to have been reached by this time, in Unix milliseconds.
+    Time(u64),
+}
+
+impl Target {
+    fn is_at_or_after(self, moment: Moment) -> bool {
+        match self {
+            Target::Latest => true,
+            Target::Revision(revision) => moment.revision <= revision,
+            Target::Time(time_ms) => moment.time_ms <= time_ms,
+        }
+    }
+
+    /// Whether a log that reaches `last`, and is complete until that time, has the target.
+    fn is_covered_by(self, last: Moment, until_ms: u64) -> bool {
+        match self {
+            Target::Latest => false,
+            Target::Revision(revision) => revision <= last.revision,
+            Target::Time(time_ms) => time_ms <= until_ms,
+        }
+    }
+
+    fn describe(self) -> String {
+        match self {
+            Target::Latest => "the latest state".to_owned(),
+            Target::Revision(revision) => format!("revision {revision}"),
+            Target::Time(time_ms) => local(time_ms),
+        }
+    }
+}
+
+/// Restores a state. Its large values are kept in a temporary file in `scratch`.
+pub(crate) fn restore(
+    source: (&Destination, &S3Args),
+    keys: &ReadArchiveArgs,
+    target: Target,
+    (scratch, console): (&Path, &Console),
+) -> Result<(Replay, Moment), Failure> {
+    restore_from(&Archive::open(source, keys, console)?, target, scratch)
+}
+
+pub(super) fn restore_from(
+    archive: &Arc<Archive>,
+    target: Target,
+    scratch: &Path,
+) -> Result<(Replay, Moment), Failure> {
+    let catalog = Catalog::require(archive)?;
+    let ranges = catalog.ranges(archive, |_| true)?;
+    let range = select_range(archive, &catalog, &ranges, target)?;
+    let mut first_problem = None;
+    for base in range.bases.iter().rev().filter(|base| target.is_at_or_after(base.moment)) {
+        let problem = match load(archive, (base, &catalog.cluster_id), scratch)? {
+            Ok(replay) => {
+                first_problem
+                    .inspect(|it| archive.console.warn(&format!("{it}; using an older base")));
+                let progress = Progress::new(replay, base.moment, target);
+                return follow(archive, (&catalog, range, base), progress);
+            }
+            Err(problem) if problem.is_damage() || problem.is_about_keys() => problem,
+            Err(error) => return Err(error.into()),
+        };
+        first_problem.get_or_insert(problem);
+    }
+    let Some(problem) = first_problem else { return Err(Failure::usage("no base was found")) };
+    if problem.is_about_keys() {
+        return Err(Failure::from(problem).detail(format!(
+            "with the right key, the last restorable revision is {}",
+            revision_and_time(range.last)
+        )));
+    }
+    let earlier = ranges.iter().rfind(|it| it.first.index < range.first.index);
+    Err(with_last_restorable(problem.into(), earlier.map(|it| it.last)))
+}
+
+fn revision_and_time(moment: Moment) -> String {
+    format!("{} ({})", moment.revision, local(moment.time_ms))
+}
+
+fn with_last_restorable(failure: Failure, last: Option<Moment>) -> Failure {
+    let Some(last) = last else {
+        return failure
+            .detail("no revision up to that point can be restored")
+            .hint("to see what can be restored, run: kvctl backup verify DEST");
+    };
+    failure
+        .detail(format!("the last restorable revision before that is {}", revision_and_time(last)))
+        .hint(format!("to restore it, use --rev {}", last.revision))
+        .field("last_restorable_revision", last.revision.0)
+}
+
+/// Finds the range that has the target, so that a hopeless restore fails before it loads a base.
+fn select_range<'a>(
+    archive: &Archive,
+    catalog: &Catalog,
+    ranges: &'a [Range],
+    target: Target,
+) -> Result<&'a Range, Failure> {
+    let before = ranges.iter().rfind(|range| target.is_at_or_after(range.first));
+    let after = ranges.iter().find(|range| !target.is_at_or_after(range.first));
+    let is_at_end = |range: &Range| range.last_segment == Some(catalog.head.0);
+    // A later base that is unusable explains why no range has the target.
+    let lost_bases = catalog.bases.iter().filter(|base| {
+        target.is_at_or_after(base.moment) && before.is_none_or(|it| it.last.index < base.id.index)
+    });
+    let lost_part = lost_bases.filter_map(|base| catalog.missing_part(base)).next_back();
+    let problem = (before.and_then(|range| range.problem.clone()))
+        .or(lost_part.map(|id| archive.missing(id)))
+        .or(catalog.problems.first().filter(|_| !before.is_some_and(is_at_end)).cloned());
+    let wanted = target.describe();
+    let failure = match (before, problem) {
+        (Some(range), _) if target.is_covered_by(range.last, range.until_ms) => return Ok(range),
+        (_, Some(problem)) => problem.into(),
+        (Some(range), None) if target == Target::Latest => {
+            if !is_at_end(range) {
+                archive.console.warn("the archive has later changes, but no base for them yet");
+            }
+            return Ok(range);
+        }
+        (Some(range), None) if is_at_end(range) => {
+            Failure::new(Exit::Refused, format!("the archive does not reach {wanted} yet"))
+                .detail(format!("it is complete until {}", local(range.until_ms)))
+        }
+        (Some(_), None) => {
+            Failure::new(Exit::Compacted, format!("{wanted} is in a gap of the archive"))
+        }
+        (None, None) if after.is_some() => {
+            Failure::new(Exit::Compacted, format!("{wanted} is before the start of the archive"))
+        }
+        (None, None) => {
+            return Err(Failure::new(Exit::Refused, "the archive has no complete base yet")
+                .hint("wait until `kvctl backup run` has written one"));
+        }
+    };
+    let next = after.map(|it| format!("the next restorable state is {}", describe(it.first)));
+    let failure = next.into_iter().fold(failure, Failure::detail);
+    Err(match before {
+        None if after.is_some() => failure,
+        _ => with_last_restorable(failure, before.map(|range| range.last)),
+    })
+}
+
+/// Separates invalid data, for which `damaged` makes the error, from a failure of this machine.
+fn classify<T>(
+    result: io::Result<T>,
+    damaged: impl FnOnce(String) -> ArchiveError,
+) -> Result<Result<T, ArchiveError>, Failure> {
+    match result {
+        Err(error) if matches!(error.kind(), ErrorKind::InvalidData | ErrorKind::UnexpectedEof) => {
+            Ok(Err(damaged(error.to_string())))
+        }
+        result => result.map(Ok).map_err(|it| Failure::new(Exit::Unexpected, it.to_string())),
+    }
+}
+
+fn load(
+    archive: &Arc<Archive>,
+    (base, cluster_id): (&Base, &str),
+    scratch: &Path,
+) -> Result<Result<Replay, ArchiveError>, Failure> {
+    let damaged = |why| ArchiveError::Damaged(archive.location(&base.id.path()), why);
+    let configuration = BASE64_STANDARD.decode(&base.configuration).ok();
+    let Some(configuration) = configuration.and_then(|it| Configuration::decode(&it).ok()) else {
+        return Ok(Err(damaged("its list of members is invalid".to_owned())));
+    };
+    let position = Position { index: Index(base.id.index), term: Term(base.term) };
+    let (point, scratch) = (SnapshotPoint { position, configuration }, scratch_for(scratch)?);
+    let bar = archive.console.progress("base", base.bytes);
+    let read = |input: &mut dyn io::Read| Replay::load(input, point, scratch);
+    match archive.read_base((base, cluster_id), &|bytes| bar.inc(bytes), read) {
+        Ok(loaded) => classify(loaded, damaged),
+        Err(problem) => Ok(Err(problem)),
+    }
+}
+
+/// Applies segments until the target is certain.
+fn follow(
+    archive: &Arc<Archive>,
+    (catalog, range, base): (&Catalog, &Range, &Base),
+    mut progress: Progress,
+) -> Result<(Replay, Moment), Failure> {
+    let Some(last) = range.last_segment else { return Ok(progress.best) };
+    let mut sizes = catalog.segments.range(base.id.segment..=last).map(|(_, bytes)| *bytes);
+    let bar = archive.console.progress("changes", sizes.clone().sum());
+    for segment in archive.segments((base.id.segment, last), &catalog.cluster_id) {
+        let applied = match segment {
+            Ok((file, changes)) => {
+                classify(progress.apply(file.content(), &changes), |why| file.damaged(why))?
+            }
+            Err(error @ ArchiveError::Storage(..)) => return Err(error.into()),
+            Err(problem) => Err(problem),
+        };
+        match applied {
+            Ok(()) if progress.is_final => break,
+            Ok(()) => bar.inc(sizes.next().unwrap_or(0)),
+            Err(problem) if progress.has_target() => {
+                archive.console.warn(&format!("{problem}; later entries were not applied"));
+                break;
+            }
+            Err(problem) => return Err(with_last_restorable(problem.into(), Some(progress.last))),
+        }
+    }
+    Ok(progress.best)
+}
+
+/// A replay on its way to a target.
+struct Progress {
+    replay: Replay,
+    target: Target,
+    /// The result so far. For a revision, its moment is the first that has reached the revision.
+    best: (Replay, Moment),
+    /// The last moment that the log has reached.
+    last: Moment,
+    /// No later entry can change the result.
+    is_final: bool,
+}
+
+impl Progress {
+    fn new(replay: Replay, last: Moment, target: Target) -> Progress {
+        Progress { best: (replay.clone(), last), replay, target, last, is_final: false }
+    }
+
+    fn has_target(&self) -> bool {
+        self.target.is_covered_by(self.last, self.last.time_ms)
+    }
+
+    fn apply(&mut self, segment: &Segment, changes: &Changes) -> io::Result<()> {
+        let invalid = |why: &str| io::Error::new(ErrorKind::InvalidData, why);
+        let (target, applied) = (self.target, self.replay.store().applied());
+        let known = applied.checked_sub(segment.after);
+        let known = known.ok_or_else(|| invalid("it does not continue the previous segment"))?;
+        let mut moments = changes.moments.iter().filter(|it| it.index > applied).peekable();
+        let chosen = moments.clone().rfind(|it| target.is_at_or_after(**it)).map(|it| it.index);
+        for entry in changes.entries.iter().skip(known as usize) {
+            self.replay.apply(entry)?;
+            let (index, revision) = (self.replay.store().applied(), self.replay.store().revision());
+            if target == Target::Revision(revision) {
+                self.best.0 = self.replay.clone();
+            }
+            let Some(&moment) = moments.next_if(|it| it.index == index) else { continue };
+            if moment.revision != revision {
+                return Err(invalid("its entries lead to another revision than in the cluster"));
+            }
+            match target {
+                Target::Revision(revision) if !self.has_target() => {
+                    self.best.1 = Moment { revision, ..moment };
+                }
+                Target::Latest | Target::Time(_) if chosen == Some(index) => {
+                    self.best = (self.replay.clone(), moment);
+                }
+                _ => {}
+            }
+            self.last = moment;
+            if !target.is_at_or_after(moment) {
+                self.is_final = true;
+                return Ok(());
+            }
+        }
+        self.is_final = matches!(target, Target::Time(it) if it < segment.end.until_ms);
+        Ok(())
+    }
+}

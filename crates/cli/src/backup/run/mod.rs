@@ -1,0 +1,246 @@
+//! `backup run`: keeps an archive current.
+//!
+//! One thread reads the cluster's `feed`, another downloads a `base` when one is due, and a third
+//! deletes expired files (`retention`). The `writer` alone appends segments, and the loop in this
+//! file passes the results of the others to it.
+
+mod base;
+mod feed;
+mod metrics;
+mod retention;
+mod source;
+pub(super) mod writer;
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::mpsc::RecvTimeoutError;
+use std::thread::{self, JoinHandle};
+use std::time::{Duration, Instant};
+
+use tokio::task::spawn_blocking;
+use tokio::time::timeout;
+
+use self::base::Download;
+use self::feed::{Batch, FeedEnd};
+use self::metrics::Metrics;
+use self::source::Source;
+use self::writer::Writer;
+use super::archive::Archive;
+use super::keys::Keys;
+use super::layout::{Base, ChainEnd};
+use super::storage;
+use super::time::describe;
+use crate::args::{BackupRunArgs, Global};
+use crate::context::CommandContext;
+use crate::exit::Exit;
+use crate::failure::Failure;
+use crate::output::size;
+use crate::signals::Signals;
+
+/// After a signal, the changes that were read may take this long to be written.
+const STOP_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// How often the loop looks at the other threads.
+const TICK: Duration = Duration::from_millis(50);
+
+/// An idle cluster gets a segment this often, which proves that nothing has changed.
+const IDLE_SEGMENT_EVERY: Duration = Duration::from_mins(1);
+
+/// A base is due when the entries since the last one exceed both this and the size of that base.
+const BASE_AFTER_BYTES_MIN: u64 = 1 << 30;
+
+/// The pause after a base has failed doubles between these limits.
+const BASE_PAUSE_MIN: Duration = Duration::from_secs(1);
+const BASE_PAUSE_MAX: Duration = Duration::from_mins(5);
+
+pub(super) async fn run(global: &Global, args: BackupRunArgs) -> Result<(), Failure> {
+    let keys = Keys::for_writing(&args.recipient)?;
+    let (destination, s3) = args.archive.source();
+    let archive = Archive::new(storage::open(destination, s3)?, keys, global.into());
+    let mut signals = Signals::listen()?;
+    let metrics = Arc::new(Metrics::new(Arc::clone(&archive)));
+    if let Some(address) = &args.metrics {
+        metrics.listen(address).await?;
+    }
+    let source = Source::connect(CommandContext::new(global)?).await?;
+    let stopping = source.clone();
+    let mut work = spawn_blocking(move || {
+        let writer = Writer::open(Arc::clone(&archive), source.cluster_id())?;
+        archive.retry_forever();
+        Backup { archive, source, writer, metrics, args, bases: BaseSchedule::default() }.run()
+    });
+    let ended = tokio::select! {
+        ended = &mut work => Ok(ended),
+        _ = signals.next() => {
+            stopping.stop();
+            timeout(STOP_TIMEOUT, work).await
+        }
+    };
+    let failed = |text: String| Failure::new(Exit::Unexpected, text);
+    let unfinished = |_| failed("stopped before the latest changes were in the archive".to_owned());
+    ended.map_err(unfinished)?.map_err(|error| failed(error.to_string()))?
+}
+
+struct Backup {
+    archive: Arc<Archive>,
+    source: Source,
+    writer: Writer,
+    metrics: Arc<Metrics>,
+    args: BackupRunArgs,
+    bases: BaseSchedule,
+}
+
+#[derive(Default)]
+struct BaseSchedule {
+    running: Option<JoinHandle<Result<Base, Failure>>>,
+    /// A base that waits until the chain has reached it.
+    uploaded: Option<Base>,
+    /// When the last attempt failed, and the pause after that.
+    failed: Option<(Instant, Duration)>,
+}
+
+fn join<T>(thread: JoinHandle<T>) -> T {
+    thread.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))
+}
+
+impl Backup {
+    fn run(mut self) -> Result<(), Failure> {
+        let was_encrypted = self.writer.bases().last().is_some_and(|it| !it.recipients.is_empty());
+        if was_encrypted && !self.archive.keys.encrypts() {
+            self.archive
+                .console
+                .warn("new files are not encrypted, because --recipient is missing");
+        }
+        self.metrics.current_ms.store(self.writer.restorable_until_ms, Relaxed);
+        if let Some(end) = self.writer.end() {
+            self.archive.console.note(&format!("continuing after {}", describe(end.latest)));
+        }
+        loop {
+            let end = match self.writer.end() {
+                Some(end) => end,
+                None => {
+                    let Some(download) = self.source.retry(|| Download::begin(&self.source))?
+                    else {
+                        return Ok(());
+                    };
+                    self.writer.begin_chain(download.chain_end())?;
+                    let end = download.chain_end();
+                    self.start_base(Some(download));
+                    end
+                }
+            };
+            if self.follow(end)? == FeedEnd::Stopped {
+                return Ok(());
+            }
+            self.metrics.gaps.fetch_add(1, Relaxed);
+            self.writer.end_chain()?;
+        }
+    }
+
+    /// Extends the current chain until the feed ends.
+    fn follow(&mut self, end: ChainEnd) -> Result<FeedEnd, Failure> {
+        let (batches, reader) = feed::spawn(self.source.clone(), end, self.args.interval);
+        loop {
+            match batches.recv_timeout(TICK) {
+                Ok(batch) => self.append(&batch)?,
+                Err(RecvTimeoutError::Timeout) => {}
+                Err(RecvTimeoutError::Disconnected) => break,
+            }
+            self.maintain_bases()?;
+        }
+        let ended = join(reader)?;
+        if let (FeedEnd::Gap, Some(end)) = (ended, self.writer.end()) {
+            let last = describe(end.latest);
+            let text = format!("the cluster no longer has the changes after {last}");
+            self.archive.console.warn(&format!("{text}; the archive gets a gap and a new base"));
+            // If the feed never kept up, no base would otherwise become complete.
+            while self.bases.running.is_some() && !self.source.is_stopping() {
+                thread::sleep(TICK);
+                self.collect_base();
+            }
+        }
+        self.bases.uploaded.take().map_or(Ok(()), |base| self.commit_base(base))?;
+        Ok(ended)
+    }
+
+    fn append(&mut self, batch: &Batch) -> Result<(), Failure> {
+        let is_idle = batch.changes.entries.is_empty();
+        if !is_idle || self.source.is_stopping() || self.writer.idle_for() >= IDLE_SEGMENT_EVERY {
+            self.writer.append(&batch.changes, batch.end)?;
+        }
+        self.metrics.cluster_ms.store(batch.end.until_ms, Relaxed);
+        self.report_progress();
+        Ok(())
+    }
+
+    fn report_progress(&self) {
+        if let Some((base, end)) = self.writer.base_of_chain().zip(self.writer.end()) {
+            let until_ms = end.until_ms.max(self.metrics.cluster_ms.load(Relaxed));
+            self.metrics.current_ms.store(until_ms, Relaxed);
+            self.metrics.base_ms.store(base.moment.time_ms, Relaxed);
+            self.metrics.revision.store(end.latest.revision.0, Relaxed);
+        }
+    }
+
+    fn maintain_bases(&mut self) -> Result<(), Failure> {
+        self.collect_base();
+        let reached = self.writer.end().map_or(0, |end| end.latest.index);
+        if let Some(base) = self.bases.uploaded.take_if(|base| base.id.index <= reached) {
+            self.commit_base(base)?;
+        }
+        // Files expire by the earlier of two clocks, so that one wrong clock deletes nothing.
+        let local_ms = kvstore::clock::unix_time().as_millis() as u64;
+        let now_ms = self.metrics.cluster_ms.load(Relaxed).min(local_ms);
+        if self.bases.running.is_none() && self.bases.uploaded.is_none() {
+            self.writer.expire(now_ms.saturating_sub(self.args.keep.as_millis() as u64))?;
+            if self.is_base_due() {
+                self.writer.append_empty()?;
+                self.start_base(None);
+            }
+        }
+        Ok(())
+    }
+
+    fn is_base_due(&self) -> bool {
+        let is_paused = self.bases.failed.is_some_and(|(at, pause)| at.elapsed() < pause);
+        let is_outdated = |base: &Base| {
+            let age_ms = self.metrics.cluster_ms.load(Relaxed).saturating_sub(base.moment.time_ms);
+            Duration::from_millis(age_ms) >= self.args.base_every
+                || self.writer.bytes_since_base() > base.bytes.max(BASE_AFTER_BYTES_MIN)
+                || base.recipients != self.archive.keys.recipient_names()
+        };
+        !is_paused
+            && !self.source.is_stopping()
+            && self.writer.base_of_chain().is_none_or(is_outdated)
+    }
+
+    /// The last segment must have been written for this attempt.
+    fn start_base(&mut self, begun: Option<Download>) {
+        let (source, archive) = (self.source.clone(), Arc::clone(&self.archive));
+        let segment = self.writer.begin_base();
+        self.bases.running = Some(thread::spawn(move || {
+            let download = begun.map_or_else(|| Download::begin(&source), Ok)?;
+            download.upload(&source, &archive, segment)
+        }));
+    }
+
+    fn collect_base(&mut self) {
+        match self.bases.running.take_if(|it| it.is_finished()).map(join) {
+            None => {}
+            Some(Ok(base)) => (self.bases.uploaded, self.bases.failed) = (Some(base), None),
+            Some(Err(failure)) => {
+                self.archive.console.warn(&format!("a base has failed, and is retried: {failure}"));
+                let pause = self.bases.failed.map_or(BASE_PAUSE_MIN, |(_, pause)| 2 * pause);
+                self.bases.failed = Some((Instant::now(), pause.min(BASE_PAUSE_MAX)));
+            }
+        }
+    }
+
+    fn commit_base(&mut self, base: Base) -> Result<(), Failure> {
+        let text = format!("wrote a base of {} at {}", size(base.bytes), describe(base.moment));
+        self.writer.commit_base(base)?;
+        self.report_progress();
+        self.archive.console.note(&text);
+        Ok(())
+    }
+}

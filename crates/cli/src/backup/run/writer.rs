@@ -1,0 +1,258 @@
+//! Appends segments to an archive.
+//!
+//! Only one writer can create the next segment, so that is the lock of the archive. A writer
+//! records each decision in a segment before it acts: that a base is complete, that a chain has
+//! ended, and which files have expired. A writer that another has overtaken can therefore do no
+//! more than upload parts that no base refers to.
+
+use std::sync::Arc;
+use std::thread::{self, JoinHandle};
+use std::time::{Duration, Instant};
+
+use kvstore::wire::feed::Changes;
+use serde::Serialize;
+
+use super::retention::{self, Files};
+use crate::backup::archive::Archive;
+use crate::backup::catalog::{Catalog, Range};
+use crate::backup::error::ArchiveError;
+use crate::backup::layout::{Base, BaseId, ChainEnd, FileName, PartId, Segment, SegmentId};
+use crate::backup::storage::Created;
+use crate::exit::Exit;
+use crate::failure::Failure;
+
+pub(in crate::backup) struct Writer {
+    archive: Arc<Archive>,
+    cluster_id: String,
+    /// Distinguishes this writer's segments from equal ones of another writer.
+    tag: u64,
+    /// The last segment. Its `base` has been described.
+    head: Option<(SegmentId, Segment)>,
+    /// The complete bases that are kept, oldest first.
+    bases: Vec<Base>,
+    written_at: Instant,
+    has_checked_storage: bool,
+    /// The value of `bytes_since_base` when the current attempt at a base began.
+    bytes_before_base: u64,
+    /// The oldest base that the last deletion wanted to keep; `None` if a deletion is due.
+    cleaned_for: Option<Option<BaseId>>,
+    deleting: Option<JoinHandle<()>>,
+    /// Until when the archive could be restored when it was opened, or 0.
+    pub(super) restorable_until_ms: u64,
+}
+
+#[derive(Serialize)]
+struct Tagged<'a> {
+    writer: u64,
+    #[serde(flatten)]
+    segment: &'a Segment,
+}
+
+/// The failure for a cluster whose log does not continue that of the archive.
+pub(super) fn diverged() -> Failure {
+    Failure::new(Exit::Refused, "the cluster lacks changes that the archive has")
+        .detail("its data directories were probably replaced with older copies")
+        .hint("keep this archive, and start a backup with another DEST")
+}
+
+impl Writer {
+    /// Opens or creates an archive, and takes it over from any other writer.
+    pub(in crate::backup) fn open(
+        archive: Arc<Archive>,
+        cluster_id: String,
+    ) -> Result<Writer, Failure> {
+        let catalog = Catalog::read(&archive)?;
+        if let Some(other) = catalog.as_ref().filter(|it| it.cluster_id != cluster_id) {
+            let text = format!("{} is the archive of another cluster", archive.location(""));
+            return Err(Failure::new(Exit::Refused, text)
+                .detail(format!("it has the ID {}", other.cluster_id.escape_debug()))
+                .detail(format!("this cluster has the ID {cluster_id}; a restore creates a new ID"))
+                .hint("use another DEST"));
+        }
+        archive.prepare(&[SegmentId::DIRECTORY, PartId::DIRECTORY, BaseId::DIRECTORY])?;
+        let mut writer = Writer {
+            archive,
+            cluster_id,
+            tag: getrandom::u64().map_err(|it| Failure::new(Exit::Unexpected, it.to_string()))?,
+            head: None,
+            bases: Vec::new(),
+            written_at: Instant::now(),
+            has_checked_storage: false,
+            bytes_before_base: 0,
+            cleaned_for: None,
+            deleting: None,
+            restorable_until_ms: 0,
+        };
+        catalog.map_or(Ok(()), |catalog| writer.resume(catalog))?;
+        Ok(writer)
+    }
+
+    fn resume(&mut self, catalog: Catalog) -> Result<(), Failure> {
+        let ranges = catalog.ranges(&self.archive, |_| true)?;
+        self.restorable_until_ms = ranges.last().map_or(0, |range| range.until_ms);
+        catalog.problems.iter().for_each(|problem| self.archive.console.warn(&problem.to_string()));
+        let (id, mut head) = catalog.head;
+        // The previous writer may have crashed before it had described its base.
+        head.base.take().map_or(Ok(()), |base| self.describe(&base))?;
+        let last = catalog.segments.keys().next_back().copied().unwrap_or(id);
+        // The chain ends at a damaged or missing file, because no replay could pass that.
+        let is_broken = |range: &Range| {
+            range.problem.is_some() && range.bases.iter().any(|it| it.id.segment.chain == id.chain)
+        };
+        let has_ended = head.is_last && last == id;
+        head.is_last |= last != id || ranges.last().is_some_and(is_broken);
+        self.bases = ranges.into_iter().flat_map(|range| range.bases).collect();
+        self.head = Some((last, head.clone()));
+        if has_ended { Ok(()) } else { self.write_empty(|segment| segment.is_last = head.is_last) }
+    }
+
+    /// The end of the current chain; `None` if a new chain must begin.
+    pub(in crate::backup) fn end(&self) -> Option<ChainEnd> {
+        self.head.as_ref().filter(|(_, head)| !head.is_last).map(|(_, head)| head.end)
+    }
+
+    pub(super) fn bases(&self) -> &[Base] {
+        &self.bases
+    }
+
+    /// The newest base, if the current chain continues it.
+    pub(super) fn base_of_chain(&self) -> Option<&Base> {
+        let (id, _) = self.head.as_ref()?;
+        self.bases.last().filter(|base| base.id.segment.chain == id.chain)
+    }
+
+    pub(super) fn bytes_since_base(&self) -> u64 {
+        self.head.as_ref().map_or(0, |(_, head)| head.bytes_since_base)
+    }
+
+    pub(super) fn idle_for(&self) -> Duration {
+        self.written_at.elapsed()
+    }
+
+    pub(in crate::backup) fn begin_chain(&mut self, end: ChainEnd) -> Result<(), Failure> {
+        let before = self.head.as_ref().map(|(_, head)| head);
+        let is_later = |it: ChainEnd| {
+            it.index > end.index || it.term > end.term || it.latest.revision > end.latest.revision
+        };
+        if before.is_some_and(|head| is_later(head.end)) {
+            return Err(diverged());
+        }
+        let (after, kept_from) = (end.index, before.and_then(|head| head.kept_from));
+        let id = self.head.as_ref().map_or(SegmentId::FIRST, |(id, _)| id.next_chain());
+        let segment =
+            Segment { after, end, base: None, kept_from, bytes_since_base: 0, is_last: false };
+        self.write(id, segment, &[])
+    }
+
+    pub(in crate::backup) fn end_chain(&mut self) -> Result<(), Failure> {
+        self.write_empty(|segment| segment.is_last = true)
+    }
+
+    pub(in crate::backup) fn append(
+        &mut self,
+        changes: &Changes,
+        end: ChainEnd,
+    ) -> Result<(), Failure> {
+        let body = if changes.entries.is_empty() { Default::default() } else { changes.to_bytes() };
+        self.write_next(&body, |segment| {
+            segment.end = end;
+            segment.bytes_since_base += body.len() as u64;
+        })
+    }
+
+    pub(in crate::backup) fn append_empty(&mut self) -> Result<(), Failure> {
+        self.write_empty(|_| {})
+    }
+
+    /// Returns the segment from which a base that is requested now will be continued.
+    pub(in crate::backup) fn begin_base(&mut self) -> SegmentId {
+        // If the attempt fails, its parts must be deleted.
+        (self.bytes_before_base, self.cleaned_for) = (self.bytes_since_base(), None);
+        self.head.as_ref().map_or(SegmentId::FIRST, |(id, _)| *id)
+    }
+
+    pub(in crate::backup) fn commit_base(&mut self, base: Base) -> Result<(), Failure> {
+        let covered = self.bytes_before_base;
+        self.write_empty(|segment| {
+            segment.base = Some(base.clone());
+            segment.kept_from.get_or_insert(base.id);
+            segment.bytes_since_base = segment.bytes_since_base.saturating_sub(covered);
+        })?;
+        self.describe(&base)?;
+        self.bases.push(base);
+        Ok(())
+    }
+
+    fn describe(&self, base: &Base) -> Result<(), ArchiveError> {
+        let file = self.archive.encode((base.id, &self.cluster_id), base, &[])?;
+        self.archive.try_create(&base.id.path(), &file).map(drop)
+    }
+
+    /// Starts to delete what no moment from `cutoff_ms` on needs. No base may be in progress.
+    pub(in crate::backup) fn expire(&mut self, cutoff_ms: u64) -> Result<(), Failure> {
+        let wanted = retention::oldest_needed(self.bases.iter(), cutoff_ms);
+        if self.cleaned_for == Some(wanted) || self.is_deleting() {
+            return Ok(());
+        }
+        self.cleaned_for = Some(wanted);
+        // The listing precedes the segment, so it has no file of a writer that takes over later.
+        let files = Files::list(&self.archive)?;
+        let complete = self.bases.iter().filter(|base| files.has_all_parts(base));
+        let kept_before = self.head.as_ref().and_then(|(_, head)| head.kept_from);
+        let kept_from = retention::oldest_needed(complete, cutoff_ms).max(kept_before);
+        let expired = files.expired(kept_from);
+        if expired.is_empty() {
+            return Ok(());
+        }
+        self.write_empty(|segment| segment.kept_from = kept_from)?;
+        self.bases.retain(|base| Some(base.id) >= kept_from);
+        let archive = Arc::clone(&self.archive);
+        self.deleting = Some(thread::spawn(move || {
+            let removed = expired.iter().try_for_each(|path| archive.remove(path));
+            removed.unwrap_or_else(|error| archive.console.warn(&error.to_string()));
+        }));
+        Ok(())
+    }
+
+    pub(in crate::backup) fn is_deleting(&self) -> bool {
+        self.deleting.as_ref().is_some_and(|thread| !thread.is_finished())
+    }
+
+    fn write_empty(&mut self, change: impl FnOnce(&mut Segment)) -> Result<(), Failure> {
+        self.write_next(&[], change)
+    }
+
+    fn write_next(
+        &mut self,
+        body: &[u8],
+        change: impl FnOnce(&mut Segment),
+    ) -> Result<(), Failure> {
+        let Some((id, head)) = &self.head else { return Ok(()) };
+        let mut segment = Segment { after: head.end.index, base: None, ..head.clone() };
+        change(&mut segment);
+        self.write(id.next(), segment, body)
+    }
+
+    fn write(&mut self, id: SegmentId, segment: Segment, body: &[u8]) -> Result<(), Failure> {
+        let header = Tagged { writer: self.tag, segment: &segment };
+        let file = self.archive.encode((id, &self.cluster_id), &header, body)?;
+        self.archive.create(id, &file)?;
+        // After a long pause, the name may be free because another writer's segment has expired.
+        // Segments are deleted in order, so the previous one is then missing too.
+        if let Some((previous, _)) = self.head
+            && !self.archive.exists(previous)?
+        {
+            self.archive.remove(&id.path())?;
+            return Err(ArchiveError::Conflict(self.archive.location(&previous.path())).into());
+        }
+        if !std::mem::replace(&mut self.has_checked_storage, true)
+            && self.archive.try_create(&id.path(), &file)? == Created::New
+        {
+            return Err(Failure::usage("the storage ignores conditional writes (If-None-Match)")
+                .detail("without them, two backups could corrupt the archive")
+                .hint("upgrade the storage, or back up to a directory"));
+        }
+        (self.head, self.written_at) = (Some((id, segment)), Instant::now());
+        Ok(())
+    }
+}

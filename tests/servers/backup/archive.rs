@@ -1,0 +1,261 @@
+//! `kvctl backup`: times, keys, gaps, retention, and what it refuses.
+
+use std::fs;
+
+use rustix::process::Signal;
+use serde_json::Value;
+use verify::cluster::{Background, Cluster, Run, Settings, eventually, free_addresses};
+
+use super::bucket::{Bucket, Fault};
+use super::{KVCTL, LIMIT, started, write};
+
+/// A test vector of age's specification, and another key.
+const PUBLIC_KEY: &str = "age1zvkyg2lqzraa2lnjvqej32nkuu0ues2s82hzrye869xeexvn73equnujwj";
+const PRIVATE_KEY: &str =
+    "AGE-SECRET-KEY-1GFPYYSJZGFPYYSJZGFPYYSJZGFPYYSJZGFPYYSJZGFPYYSJZGFPQ4EGAEX";
+const OTHER_KEY: &str =
+    "AGE-SECRET-KEY-1LQ9NHERRLWJ5CPFG9U4KL3N409K58JQH87U9KRMHVN0FTVATTZJSZFEDSY";
+
+pub(super) struct Archive {
+    variables: String,
+    destination: &'static str,
+}
+
+impl Archive {
+    pub(super) fn directory(destination: &'static str) -> Archive {
+        Archive { variables: String::new(), destination }
+    }
+
+    pub(super) fn in_bucket(bucket: &Bucket, destination: &'static str) -> Archive {
+        Archive { variables: bucket.variables(), destination }
+    }
+
+    fn line(&self, command: &str, options: &str) -> String {
+        format!("{} kvctl backup {command} {} {options}", self.variables, self.destination)
+    }
+
+    pub(super) fn command(&self, cluster: &Cluster, command: &str, options: &str) -> Run {
+        cluster.sh(&self.line(command, options))
+    }
+
+    pub(super) fn run(&self, cluster: &Cluster, options: &str) -> Background {
+        cluster.background(&self.line("run", options))
+    }
+}
+
+/// Returns the ranges of `backup list`.
+pub(super) fn wait_for_revision(cluster: &Cluster, archive: &Archive, revision: u64) -> Vec<Value> {
+    eventually("the archive to reach a revision", LIMIT, || {
+        let listed = archive.command(cluster, "list", "-o json");
+        let ranges = serde_json::from_str::<Value>(&listed.stdout).ok()?["ranges"].take();
+        let ranges = ranges.as_array()?.clone();
+        (ranges.last()?["to"]["revision"].as_u64()? >= revision).then_some(ranges)
+    })
+}
+
+/// A running backup that has its first base.
+pub(super) fn backing_up(cluster: &Cluster, options: &str) -> (Archive, Background) {
+    let archive = Archive::directory("archive");
+    let backup = archive.run(cluster, &format!("--interval 50ms {options}"));
+    backup.wait_for_text("wrote a base");
+    (archive, backup)
+}
+
+fn stop(mut backup: Background) {
+    backup.signal(Signal::TERM);
+    assert_eq!(backup.wait(), Some(0));
+}
+
+fn files(cluster: &Cluster, directory: &str) -> Vec<std::path::PathBuf> {
+    let entries = fs::read_dir(cluster.directory().join("archive").join(directory)).unwrap();
+    let mut paths = Vec::from_iter(entries.map(|it| it.unwrap().path()));
+    paths.sort();
+    paths
+}
+
+#[test]
+fn a_time_selects_the_state_before_a_mistake_in_both_formats() {
+    let cluster = started(1);
+    let (archive, backup) = backing_up(&cluster, "");
+    cluster.sh("kvctl set a 1 && kvctl user add ana --no-password").expect_code(0);
+    // The archive proves that this time has passed before the next write.
+    let covered = || wait_for_revision(&cluster, &archive, 2)[0]["to"]["time"].clone();
+    stop(backup);
+    let time = covered().as_str().unwrap().to_owned();
+    let backup = archive.run(&cluster, "");
+    backup.wait_for_text("continuing after revision 2");
+    cluster.sh("kvctl user delete ana --yes && kvctl del a").expect_code(0);
+    // A stop writes what is pending, without waiting for the interval.
+    stop(backup);
+    for format in ["kvctl", "etcd"] {
+        let line = format!("TZ=XYZ-2 kvctl backup extract archive {format}.db --format {format}");
+        let printed = cluster.sh(&format!("{line} --time {time}")).expect_output("revision  2");
+        assert!(printed.stdout.contains(" XYZ\n"), "{}", printed.stdout);
+        cluster.sh(&format!("kvctl snapshot show {format}.db")).expect_output("\"value\":\"1\"");
+        cluster.sh(&line).expect_text(6, "already exists");
+    }
+    cluster.sh("kvctl snapshot inspect etcd.db -o json").expect_output("\"users\": 1");
+    cluster
+        .sh("kvctl backup extract archive - | kvctl snapshot inspect -")
+        .expect_output("keys      0");
+    let extract = |options| archive.command(&cluster, "extract", &format!("x {options}"));
+    extract("--rev 4").expect_text(6, "use --rev 3");
+    extract("--time '1h ago'").expect_text(13, "before the start of the archive");
+    extract("--time soon").expect_text(2, "10m ago");
+    cluster.sh("kvctl backup list nothing").expect_text(4, "there is no archive at nothing");
+}
+
+#[test]
+fn a_wrong_key_and_a_damaged_file_name_the_last_restorable_revision() {
+    let cluster = started(1);
+    cluster.sh("kvctl set a plain-text-of-the-base").expect_code(0);
+    let (archive, backup) = backing_up(&cluster, &format!("--recipient {PUBLIC_KEY}"));
+    cluster.sh("kvctl set b plain-text-of-the-log").expect_code(0);
+    wait_for_revision(&cluster, &archive, 3);
+    let intact = files(&cluster, "log").len();
+    cluster.sh("kvctl set c 3").expect_code(0);
+    stop(backup);
+    cluster.sh("grep -r plain-text archive").expect_code(1);
+    write(&cluster, "key", format!("\u{feff}# created: today\r\n\r\n{PRIVATE_KEY} \r\n"));
+    write(&cluster, "other", OTHER_KEY);
+    let extract = |options: &str| archive.command(&cluster, "extract", &format!("- {options} >x"));
+    let last = "with the right key, the last restorable revision is 4";
+    extract("").expect_text(2, "--identity FILE").expect_text(2, last);
+    extract("--identity other").expect_text(2, "another key").expect_text(2, last);
+    extract("--identity kv.toml").expect_text(2, "not a file of private age keys");
+    extract("--identity other --identity key").expect_text(0, "keys      3");
+    archive.command(&cluster, "verify", "").expect_text(0, "only the checksums");
+    archive.command(&cluster, "verify", "--identity other").expect_text(2, last);
+    let refused = archive.command(&cluster, "run", &format!("--recipient {PRIVATE_KEY}"));
+    assert!(!refused.expect_text(2, "not a public age key").stderr.contains(PRIVATE_KEY));
+
+    let path = &files(&cluster, "log")[intact];
+    let mut content = fs::read(path).unwrap();
+    content[100] ^= 1;
+    for damaged in [Some(&content[..]), Some(&content[..100]), None] {
+        damaged.map_or_else(|| fs::remove_file(path), |it| fs::write(path, it)).unwrap();
+        if files(&cluster, "log").len() == intact {
+            continue;
+        }
+        let name = path.file_name().unwrap().to_str().unwrap();
+        extract("--identity key").expect_text(10, name).expect_text(10, "use --rev 3");
+        extract("--identity key --rev 3").expect_text(0, "keys      2");
+        archive.command(&cluster, "verify", "").expect_text(10, "last restorable revision is 3");
+    }
+}
+
+#[test]
+fn a_backup_that_was_down_too_long_records_a_gap_and_old_files_expire() {
+    let extra = "[raft]\nsnapshot_every = \"64KiB\"\n[wal]\nsegment = \"8MiB\"\n".to_owned();
+    let mut cluster = Cluster::with(KVCTL, &Settings { servers: 1, extra, parent: None });
+    cluster.start_all();
+    let (archive, backup) = backing_up(&cluster, "");
+    cluster.sh("kvctl set a 1").expect_code(0);
+    stop(backup);
+    write(&cluster, "lines", "{\"key\":\"k\",\"value\":\"v\"}\n".repeat(5));
+    write(&cluster, "value", [b'x'; 100_000]);
+    let fill = |cluster: &Cluster| {
+        let seen = cluster.server("s1").events().lines().len();
+        eventually("snapshots", LIMIT, || {
+            cluster.sh("kvctl set large @value && kvctl import lines --yes").expect_code(0);
+            let lines = cluster.server("s1").events().lines().split_off(seen);
+            (lines.iter().filter(|it| it.contains("\"event\":\"snapshot\"")).count() > 2)
+                .then_some(())
+        });
+        cluster.sh("kvctl set b 2 -o json").json()["revision"].as_u64().unwrap()
+    };
+    // The server keeps its log for a backup that restarts.
+    let revision = fill(&cluster);
+    let backup = archive.run(&cluster, "--interval 50ms");
+    assert_eq!(wait_for_revision(&cluster, &archive, revision).len(), 1);
+    stop(backup);
+
+    cluster.kill_all();
+    cluster.start_all();
+    let after_gap = fill(&cluster);
+    let (_, backup) = backing_up(&cluster, "");
+    backup.wait_for_text(&format!("no longer has the changes after revision {revision} "));
+    assert_eq!(wait_for_revision(&cluster, &archive, after_gap).len(), 2);
+    let extract = |rev: u64| archive.command(&cluster, "extract", &format!("- --rev {rev} >x"));
+    extract(revision + 1).expect_text(13, "in a gap").expect_text(13, &format!("--rev {revision}"));
+    extract(2).expect_code(0);
+    archive.command(&cluster, "verify", "").expect_output("gap ");
+    stop(backup);
+
+    let _backup = archive.run(&cluster, "--interval 50ms --keep 1s");
+    let is_of_old_chain = |path: &std::path::PathBuf| path.to_string_lossy().contains("/000001-");
+    eventually("old files to expire", LIMIT, || {
+        (!files(&cluster, "log").iter().any(is_of_old_chain)).then_some(())
+    });
+    assert_eq!([files(&cluster, "bases").len(), files(&cluster, "parts").len()], [1, 1]);
+    extract(2).expect_text(13, "before the start");
+    extract(after_gap).expect_code(0);
+    archive.command(&cluster, "verify", "").expect_code(0);
+}
+
+#[test]
+fn a_second_writer_takes_over_and_another_history_is_refused() {
+    let mut cluster = started(1);
+    cluster.server_mut("s1").stop();
+    let data = cluster.server("s1").data().display().to_string();
+    cluster.sh(&format!("cp -a {data} old")).expect_code(0);
+    cluster.start_all();
+    let (archive, mut first) = backing_up(&cluster, "");
+    let mut second = archive.run(&cluster, "--interval 50ms");
+    second.wait_for_text("continuing after");
+    cluster.sh("kvctl set a 1").expect_code(0);
+    let exited = eventually("one writer to exit", LIMIT, || {
+        [&mut first, &mut second].iter_mut().position(|it| it.child.try_wait().unwrap().is_some())
+    });
+    let [mut loser, mut winner] = if exited == 0 { [first, second] } else { [second, first] };
+    assert_eq!(loser.wait(), Some(6));
+    loser.wait_for_text("run only one");
+    wait_for_revision(&cluster, &archive, 2);
+
+    cluster.kill_all();
+    cluster.sh(&format!("rm -r {data} && mv old {data}")).expect_code(0);
+    cluster.start_all();
+    cluster.sh("kvctl set a 2 && kvctl set a 3").expect_code(0);
+    assert_eq!(winner.wait(), Some(6));
+    winner.wait_for_text("the cluster lacks changes that the archive has");
+
+    cluster.kill_all();
+    cluster.server("s1").wipe();
+    cluster.start_all();
+    archive.command(&cluster, "run", "").expect_text(6, "archive of another cluster");
+    cluster.sh("kvctl backup extract archive - | kvctl snapshot show -").expect_output(":\"1\"");
+}
+
+#[test]
+fn the_age_grows_while_the_storage_is_down() {
+    let (cluster, mut bucket) = (started(1), Bucket::in_memory());
+    let (archive, address) = (Archive::in_bucket(&bucket, "s3://backups"), free_addresses(1)[0]);
+    let backup = archive.run(&cluster, &format!("--interval 50ms --metrics {address}"));
+    backup.wait_for_text("wrote a base");
+    let metric = |name: &str| -> f64 {
+        let text = verify::http::Gateway { address }.get("/metrics").1;
+        let name = format!("kvctl_backup_{name} ");
+        text.lines().find_map(|line| line.strip_prefix(&name)).unwrap().parse().unwrap()
+    };
+    bucket.set_fault(&cluster, Fault::Down);
+    cluster.sh("kvctl set a 1").expect_code(0);
+    backup.wait_for_text("retrying");
+    assert!(metric("age_seconds") >= 2.0 && metric("storage_errors_total") > 0.0);
+    assert_eq!(metric("revision"), 1.0);
+    bucket.set_fault(&cluster, Fault::None);
+    eventually("the archive to be current", LIMIT, || {
+        (metric("age_seconds") < 2.0 && metric("revision") == 2.0).then_some(())
+    });
+}
+
+#[test]
+fn an_unusable_storage_is_reported_at_the_start() {
+    let (cluster, mut bucket) = (started(1), Bucket::in_memory());
+    let run = |bucket: &Bucket, to| Archive::in_bucket(bucket, to).command(&cluster, "run", "");
+    run(&bucket, "s3://other/a").expect_text(1, "NoSuchBucket");
+    bucket.set_fault(&cluster, Fault::IgnoresConditions);
+    run(&bucket, "s3://backups/a").expect_text(2, "ignores conditional writes");
+    let line = format!("{} AWS_SECRET_ACCESS_KEY= kvctl backup list s3://b", bucket.variables());
+    cluster.sh(&line).expect_text(2, "no credentials");
+    cluster.sh("kvctl backup run kv.toml").expect_text(1, "Not a directory");
+}

@@ -1,0 +1,174 @@
+//! Extractions equal the cluster's history, although servers, the backup and its storage fail.
+
+use std::collections::BTreeMap;
+use std::hash::{BuildHasher, RandomState};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
+use std::thread;
+use std::time::{Duration, Instant};
+
+use kvstore::store::{KeyRange, KeyVersion, Order, Store};
+use kvstore::{Client, Compare, KeyValue, LeaseId, Op, Revision};
+use raft::storage::SnapshotFile;
+use tokio::runtime::Runtime;
+use verify::cluster::{Cluster, eventually};
+
+use super::archive::{Archive, wait_for_revision};
+use super::bucket::{Bucket, Fault};
+use super::{LIMIT, started};
+
+fn random(below: u64) -> u64 {
+    RandomState::new().hash_one(0) % below
+}
+
+fn runtime() -> Runtime {
+    tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap()
+}
+
+/// What the history of the keys does not show.
+#[derive(Default)]
+struct Written {
+    ttls: BTreeMap<LeaseId, u64>,
+    /// Each role, and the revision at which it was added.
+    roles: Vec<(String, Revision)>,
+}
+
+impl Written {
+    async fn write(&mut self, client: &Client) -> Result<(), kvstore::Error> {
+        let key = || format!("k{}/{}", random(5), random(8));
+        let value = random(u64::MAX).to_le_bytes().repeat([0, 1, 8, 400][random(4) as usize]);
+        let lease = self.ttls.keys().nth(random(self.ttls.len() as u64 + 1) as usize).copied();
+        match (random(40), lease) {
+            (0, _) => drop(client.delete_prefix(format!("k{}/", random(5))).await?),
+            (1..4, _) => drop(client.delete(key()).await?),
+            (4..6, _) => {
+                let ttl = 1 + random(20);
+                self.ttls.insert(client.grant_lease(Duration::from_secs(ttl)).await?, ttl);
+            }
+            (6, Some(id)) => drop(client.revoke_lease(id).await?),
+            (7..16, Some(id)) => drop(client.set(key(), value).lease(id).await?),
+            (16..22, _) => {
+                let txn = client.txn().when(Compare::exists(key())).otherwise(Op::delete(key()));
+                let _ = txn.then(Op::set(key(), value)).then(Op::set("count", "")).await?;
+            }
+            (22, _) => {
+                let role = format!("r{}", random(u64::MAX));
+                client.auth().add_role(&role).await?;
+                self.roles.push((role, client.count("").with_revision().await?.revision));
+            }
+            _ => drop(client.set(key(), value).await?),
+        }
+        Ok(())
+    }
+
+    fn check(&self, store: &Store, expected: &[KeyValue]) {
+        let view = store.view();
+        let keys = view.range(&KeyRange::all(), Order::Ascending).map(KeyVersion::from);
+        assert_eq!(Vec::from_iter(keys.map(KeyValue::from)), expected);
+        for id in expected.iter().filter_map(|key| key.lease) {
+            assert_eq!(u64::from(store.leases().get(id).unwrap().ttl.0.get()), self.ttls[&id]);
+        }
+        for (role, added_by) in &self.roles {
+            let exists = store.auth().permissions(role).is_some();
+            assert!(exists || *added_by > store.revision(), "{role} is missing");
+        }
+    }
+}
+
+/// Runs `faults` under random writes. It gets a function that waits for further writes.
+fn write_during(client: &Client, faults: impl FnOnce(&dyn Fn())) -> Written {
+    struct SetOnDrop<'a>(&'a AtomicBool);
+    impl Drop for SetOnDrop<'_> {
+        fn drop(&mut self) {
+            self.0.store(true, Relaxed);
+        }
+    }
+    let (is_done, count) = (AtomicBool::new(false), AtomicU64::new(0));
+    thread::scope(|scope| {
+        let writing = scope.spawn(|| {
+            let (runtime, mut written) = (runtime(), Written::default());
+            while !is_done.load(Relaxed) {
+                count.fetch_add(runtime.block_on(written.write(client)).is_ok().into(), Relaxed);
+                thread::sleep(Duration::from_millis(5));
+            }
+            written
+        });
+        let done = SetOnDrop(&is_done);
+        faults(&|| {
+            let wanted = count.load(Relaxed) + 20 + random(40);
+            eventually("further writes", LIMIT, || (count.load(Relaxed) >= wanted).then_some(()));
+        });
+        drop(done);
+        writing.join().unwrap()
+    })
+}
+
+/// `storage_fault` is called once in each of four rounds.
+fn check_extractions(
+    cluster: &mut Cluster,
+    archive: &Archive,
+    (options, extractions): (&str, usize),
+    mut storage_fault: impl FnMut(&Cluster, usize, &dyn Fn()),
+) {
+    let options = format!("--base-every 3s {options}");
+    let mut backup = archive.run(cluster, &options);
+    backup.wait_for_text("wrote a base");
+    let written = write_during(&cluster.client_at("s1"), |wait_for_writes| {
+        for round in 0..4 {
+            storage_fault(cluster, round, wait_for_writes);
+            let leader = cluster.leader();
+            cluster.server_mut(&leader).kill();
+            wait_for_writes();
+            cluster.start(&leader);
+            assert_eq!(backup.child.try_wait().unwrap(), None, "the backup has exited");
+            backup.child.kill().unwrap();
+            wait_for_writes();
+            backup = archive.run(cluster, &options);
+            backup.wait_for_text("continuing after");
+            wait_for_writes();
+        }
+    });
+    let (runtime, client) = (runtime(), cluster.client_at("s1"));
+    let last = runtime.block_on(client.count("").with_revision()).unwrap().revision.0;
+    let ranges = wait_for_revision(cluster, archive, last);
+    assert_eq!(ranges.len(), 1, "there is a gap: {ranges:?}");
+    assert!(ranges[0]["bases"].as_array().unwrap().len() > 1, "{ranges:?}");
+    archive.command(cluster, "verify", "").expect_text(0, "all files are intact");
+    let disk = wal::RealDisk::open(cluster.directory()).unwrap();
+    for number in 0..extractions {
+        let (revision, file) = (1 + random(last), format!("{number}.snapshot"));
+        archive.command(cluster, "extract", &format!("{file} --rev {revision}")).expect_code(0);
+        let store: Store = SnapshotFile::open(&*disk, &file).unwrap().restore().unwrap();
+        assert_eq!(store.revision(), Revision(revision));
+        let expected = client.list("").at_revision(Revision(revision));
+        written.check(&store, &runtime.block_on(expected.into_future()).unwrap().entries);
+    }
+    println!("{extractions} extractions of {last} revisions are equal to the history");
+}
+
+#[test]
+fn extractions_from_a_directory_equal_the_history() {
+    let archive = Archive::directory("archive");
+    check_extractions(&mut started(3), &archive, ("--interval 300ms", 100), |_, _, wait| wait());
+}
+
+#[test]
+fn extractions_from_s3_equal_the_history() {
+    let mut cluster = started(3);
+    let mut bucket = Bucket::maybe_real(&cluster);
+    let archive = Archive::in_bucket(&bucket, "'s3://backups/my cluster/'");
+    // MinIO lists 1,000 objects in a page.
+    let (outage, settings) = match bucket.is_real() {
+        true => (Duration::from_mins(1), ("--interval 10ms", 100)),
+        false => (Duration::ZERO, ("--interval 300ms", 10)),
+    };
+    check_extractions(&mut cluster, &archive, settings, |cluster, round, wait_for_writes| {
+        let (start, fault) = (Instant::now(), [Fault::None, Fault::Down, Fault::Flaky][round % 3]);
+        bucket.set_fault(cluster, fault);
+        wait_for_writes();
+        while fault != Fault::Flaky && start.elapsed() < outage {
+            wait_for_writes();
+        }
+        bucket.set_fault(cluster, if round == 0 { Fault::None } else { Fault::Flaky });
+    });
+    assert!(bucket.further_pages() > 0, "no list had a second page");
+}
