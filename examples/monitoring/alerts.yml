@@ -142,6 +142,17 @@ groups:
             The {{ $labels.use }} certificate of {{ $labels.instance }} expires within 14 days.
           runbook: docs/operating/SECURITY.md#renew-certificates
 
+  - name: kvctl-backup
+    rules:
+      # The age is infinite until the first base is complete.
+      - alert: KvctlBackupStale
+        expr: kvctl_backup_age_seconds > 60 or up{job=~"backup-kvctl.*"} == 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "The backup at {{ $labels.instance }} is down, or its archive is not current."
+          runbook: docs/operating/OPERATIONS.md#back-up-continuously
+
   - name: kvctl-latency
     rules:
       # A leader steps down when one write takes an election timeout, by default 500 ms.

@@ -264,3 +264,23 @@ tests:
             exp_annotations:
               summary: The event loop of a is stalled 5% of the time.
               runbook: docs/operating/OPERATIONS.md#slow-requests
+
+  - name: a backup is stale if it lags or is down, but not after a short outage
+    interval: 1m
+    input_series:
+      - {series: 'kvctl_backup_age_seconds{job="backup-kvctl", instance="a"}', values: 5+60x20}
+      - series: 'kvctl_backup_age_seconds{job="backup-kvctl", instance="b"}'
+        values: 5x10 65+60x10
+      - {series: 'up{job="backup-kvctl", instance="c"}', values: 0x20}
+    alert_rule_test:
+      - alertname: KvctlBackupStale
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: backup-kvctl, instance: a}
+            exp_annotations:
+              summary: The backup at a is down, or its archive is not current.
+              runbook: docs/operating/OPERATIONS.md#back-up-continuously
+          - exp_labels: {severity: warning, job: backup-kvctl, instance: c}
+            exp_annotations:
+              summary: The backup at c is down, or its archive is not current.
+              runbook: docs/operating/OPERATIONS.md#back-up-continuously

@@ -26,3 +26,8 @@ scrape_configs:
     #   ca_file: certs/ca.crt
     #   cert_file: certs/prometheus.crt
     #   key_file: certs/prometheus.key
+
+  # The address of `kvctl backup run --metrics`. The name must start with "backup-kvctl".
+  # - job_name: backup-kvctl
+  #   static_configs:
+  #     - targets: ["backup.internal:9379"]

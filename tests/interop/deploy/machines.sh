@@ -86,6 +86,11 @@ backups_are_verified_and_rotated() {
         on $n "cd /tmp; $(documented "Scheduled backups")"
         on $n 'kvctl snapshot show /var/backups/kvctl/*.snapshot | grep ana'
     done
+    on 1 "cd /tmp; $(documented "Continuous backup")"
+    eventually on 1 'kvctl backup extract /var/backups/kvctl-archive - | kvctl snapshot show - |
+        grep ana'
+    on 1 'systemctl disable --now kvctl-archive
+        test "$(systemctl show -P ExecMainStatus kvctl-archive)" = 0'
     # The timer starts the service. Old backups are deleted, and other files are not.
     on 1 'cd /var/backups/kvctl
         touch kvctl-2001010{1,2}T000000Z.snapshot manual.snapshot

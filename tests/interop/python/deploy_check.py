@@ -60,6 +60,7 @@ def apply_manifests(directory):
     run(directory / "create-certificates")
     apply = ["kubectl", "apply", "--validate=strict", "--warnings-as-errors"]
     run(*apply, "-k", directory)
+    run(*apply, "--dry-run=server", "-n", "kvctl", "-f", directory / "backup.yaml")
     # The control shows that the API server validates fields.
     typo = run("kubectl", "kustomize", directory).replace("readinessProbe", "readinesProbe")
     done = subprocess.run(

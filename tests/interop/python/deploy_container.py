@@ -57,6 +57,8 @@ class Image:
         run(*buildah, "commit", base, "docker.io/library/debian:bookworm-slim")
         (work / "build/out").mkdir(parents=True)
         run("install", "--strip", shutil.which("kvctl"), work / "build/out/kvctl")
+        trusted = "etc/ssl/certs/ca-certificates.crt"
+        run("install", "-D", "-m", "644", f"/{trusted}", work / "build" / trusted)
         options = ["--isolation=chroot", "--pull-never", f"--build-context=build={work}/build"]
         run(*buildah, "build", *options, "-f", EXAMPLES / "Dockerfile", "-t", "kvctl", REPOSITORY)
         self.config = json.loads(run(*buildah, "inspect", "kvctl"))["OCIv1"]["config"]
