@@ -189,7 +189,7 @@ fn leases_and_cluster() -> Vec<Case> {
         case(3, snapshot, Root),
         export(ExportFormat::Etcd),
         export(ExportFormat::Replica),
-        case(6, FeedRequest { timeout_ms, after: 1 }, Root),
+        case(6, FeedRequest { timeout_ms, after: 1, durable: 1 }, Root),
         case(3, Transfer { timeout_ms, to: Some(id()) }, unknown),
         change(MemberChange::AddVoter { id: id(), address: None }),
         change(MemberChange::AddLearner { id: id(), address: None }),

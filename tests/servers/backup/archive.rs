@@ -114,14 +114,16 @@ fn a_wrong_key_and_a_damaged_file_name_the_last_restorable_revision() {
     wait_for_revision(&cluster, &archive, 3);
     let intact = files(&cluster, "log").len();
     cluster.sh("kvctl set c 3").expect_code(0);
+    wait_for_revision(&cluster, &archive, 4);
     stop(backup);
+    archive.command(&cluster, "run", "").expect_text(2, "--recipient is missing");
     cluster.sh("grep -r plain-text archive").expect_code(1);
     write(&cluster, "key", format!("\u{feff}# created: today\r\n\r\n{PRIVATE_KEY} \r\n"));
     write(&cluster, "other", OTHER_KEY);
     let extract = |options: &str| archive.command(&cluster, "extract", &format!("- {options} >x"));
     let last = "with the right key, the last restorable revision is 4";
     extract("").expect_text(2, "--identity FILE").expect_text(2, last);
-    extract("--identity other").expect_text(2, "another key").expect_text(2, last);
+    extract("--identity other").expect_text(2, "can decrypt").expect_text(2, last);
     extract("--identity kv.toml").expect_text(2, "not a file of private age keys");
     extract("--identity other --identity key").expect_text(0, "keys      3");
     archive.command(&cluster, "verify", "").expect_text(0, "only the checksums");
@@ -134,14 +136,13 @@ fn a_wrong_key_and_a_damaged_file_name_the_last_restorable_revision() {
     content[100] ^= 1;
     for damaged in [Some(&content[..]), Some(&content[..100]), None] {
         damaged.map_or_else(|| fs::remove_file(path), |it| fs::write(path, it)).unwrap();
-        if files(&cluster, "log").len() == intact {
-            continue;
-        }
         let name = path.file_name().unwrap().to_str().unwrap();
         extract("--identity key").expect_text(10, name).expect_text(10, "use --rev 3");
         extract("--identity key --rev 3").expect_text(0, "keys      2");
         archive.command(&cluster, "verify", "").expect_text(10, "last restorable revision is 3");
     }
+    let (_, _backup) = backing_up(&cluster, &format!("--recipient {PUBLIC_KEY} --new-base"));
+    extract("--identity key").expect_text(0, "keys      3");
 }
 
 #[test]
@@ -255,6 +256,8 @@ fn an_unusable_storage_is_reported_at_the_start() {
     run(&bucket, "s3://other/a").expect_text(1, "NoSuchBucket");
     bucket.set_fault(&cluster, Fault::IgnoresConditions);
     run(&bucket, "s3://backups/a").expect_text(2, "ignores conditional writes");
+    bucket.set_fault(&cluster, Fault::ReadOnly);
+    run(&bucket, "s3://backups/b").expect_text(1, "AccessDenied");
     let line = format!("{} AWS_SECRET_ACCESS_KEY= kvctl backup list s3://b", bucket.variables());
     cluster.sh(&line).expect_text(2, "no credentials");
     cluster.sh("kvctl backup run kv.toml").expect_text(1, "Not a directory");

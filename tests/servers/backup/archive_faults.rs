@@ -28,8 +28,10 @@ fn runtime() -> Runtime {
 #[derive(Default)]
 struct Written {
     ttls: BTreeMap<LeaseId, u64>,
-    /// Each role, and the revision at which it was added.
-    roles: Vec<(String, Revision)>,
+    /// Each user and its role, and the revisions before and after they were added.
+    users: Vec<(String, [Revision; 2])>,
+    /// The same for leases that never get a key and do not expire.
+    unused_leases: Vec<(LeaseId, [Revision; 2])>,
 }
 
 impl Written {
@@ -38,24 +40,30 @@ impl Written {
         let value = random(u64::MAX).to_le_bytes().repeat([0, 1, 8, 400][random(4) as usize]);
         let lease = self.ttls.keys().nth(random(self.ttls.len() as u64 + 1) as usize).copied();
         match (random(40), lease) {
-            (0, _) => drop(client.delete_prefix(format!("k{}/", random(5))).await?),
-            (1..4, _) => drop(client.delete(key()).await?),
+            (0, _) => _ = client.delete_prefix(format!("k{}/", random(5))).await?,
+            (1..4, _) => _ = client.delete(key()).await?,
             (4..6, _) => {
                 let ttl = 1 + random(20);
                 self.ttls.insert(client.grant_lease(Duration::from_secs(ttl)).await?, ttl);
             }
-            (6, Some(id)) => drop(client.revoke_lease(id).await?),
-            (7..16, Some(id)) => drop(client.set(key(), value).lease(id).await?),
+            (6, Some(id)) => _ = client.revoke_lease(id).await?,
+            (7..16, Some(id)) => _ = client.set(key(), value).lease(id).await?,
             (16..22, _) => {
                 let txn = client.txn().when(Compare::exists(key())).otherwise(Op::delete(key()));
                 let _ = txn.then(Op::set(key(), value)).then(Op::set("count", "")).await?;
             }
             (22, _) => {
-                let role = format!("r{}", random(u64::MAX));
-                client.auth().add_role(&role).await?;
-                self.roles.push((role, client.count("").with_revision().await?.revision));
+                let name = format!("u{}", random(u64::MAX));
+                let before = revision(client).await?;
+                client.auth().add_role(&name).await?;
+                client.auth().add_user_without_password(&name).await?;
+                client.auth().grant_role(&name, &name).await?;
+                let id = client.grant_lease(Duration::from_hours(1)).await?;
+                let revisions = [before, revision(client).await?];
+                self.users.push((name, revisions));
+                self.unused_leases.push((id, revisions));
             }
-            _ => drop(client.set(key(), value).await?),
+            _ => _ = client.set(key(), value).await?,
         }
         Ok(())
     }
@@ -67,11 +75,22 @@ impl Written {
         for id in expected.iter().filter_map(|key| key.lease) {
             assert_eq!(u64::from(store.leases().get(id).unwrap().ttl.0.get()), self.ttls[&id]);
         }
-        for (role, added_by) in &self.roles {
-            let exists = store.auth().permissions(role).is_some();
-            assert!(exists || *added_by > store.revision(), "{role} is missing");
+        let is_possible = |exists: bool, [before, after]: [Revision; 2]| match exists {
+            true => before <= store.revision(),
+            false => after > store.revision(),
+        };
+        for (name, revisions) in &self.users {
+            let user = store.auth().user(name).filter(|it| it.roles().eq([name.as_str()]));
+            assert!(is_possible(user.is_some(), *revisions), "{name}: {user:?}, {revisions:?}");
+        }
+        for (id, revisions) in &self.unused_leases {
+            assert!(is_possible(store.leases().get(*id).is_some(), *revisions), "lease {id}");
         }
     }
+}
+
+async fn revision(client: &Client) -> Result<Revision, kvstore::Error> {
+    Ok(client.count("").with_revision().await?.revision)
 }
 
 /// Runs `faults` under random writes. It gets a function that waits for further writes.
@@ -128,10 +147,12 @@ fn check_extractions(
         }
     });
     let (runtime, client) = (runtime(), cluster.client_at("s1"));
-    let last = runtime.block_on(client.count("").with_revision()).unwrap().revision.0;
-    let ranges = wait_for_revision(cluster, archive, last);
+    let last = runtime.block_on(revision(&client)).unwrap().0;
+    let ranges = eventually("a second base", LIMIT, || {
+        let ranges = wait_for_revision(cluster, archive, last);
+        (ranges.len() > 1 || ranges[0]["bases"].as_array()?.len() > 1).then_some(ranges)
+    });
     assert_eq!(ranges.len(), 1, "there is a gap: {ranges:?}");
-    assert!(ranges[0]["bases"].as_array().unwrap().len() > 1, "{ranges:?}");
     archive.command(cluster, "verify", "").expect_text(0, "all files are intact");
     let disk = wal::RealDisk::open(cluster.directory()).unwrap();
     for number in 0..extractions {

@@ -22,6 +22,7 @@ pub(super) enum Fault {
     Flaky,
     Down,
     IgnoresConditions,
+    ReadOnly,
 }
 
 #[derive(Default)]
@@ -174,6 +175,9 @@ impl State {
             head.contains("if-none-match: *") && self.fault != Fault::IgnoresConditions;
         match (words[0], self.objects.get(&key)) {
             ("GET", _) if key.starts_with('?') => response(200, self.list(&key[1..]).as_bytes()),
+            ("PUT", _) if self.fault == Fault::ReadOnly => {
+                response(403, b"<Error><Code>AccessDenied</Code></Error>")
+            }
             ("PUT", Some(_)) if is_conditional => response(412, b""),
             ("PUT", _) => {
                 self.objects.insert(key, body.clone());
@@ -198,7 +202,8 @@ impl State {
             format!("<Contents><Key>{key}</Key><Size>{}</Size></Contents>", object.len())
         }));
         let next = page.get(PAGE_OBJECTS - 1).map_or(String::new(), |(key, _)| {
-            format!("<IsTruncated>true</IsTruncated><NextContinuationToken>{key}</NextContinuationToken>")
+            format!("<NextContinuationToken>{key}</NextContinuationToken>")
+                + "<IsTruncated>true</IsTruncated>"
         });
         format!("<ListBucketResult xmlns=\"urn:s3\">{objects}{next}</ListBucketResult>")
     }

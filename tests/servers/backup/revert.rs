@@ -45,7 +45,9 @@ fn a_prefix_returns_to_its_history_or_to_an_archive() {
         revert("--dry-run").expect_code(0).stdout,
         format!("{PREVIEW}would revert {counts}")
     );
-    revert("").expect_text(2, "add --yes");
+    revert("").expect_text(2, "--rev 8 --yes");
+    let json = revert("--dry-run -o json").json();
+    assert_eq!(json["changes"][4], serde_json::json!({ "action": "delete", "key": "app/new" }));
     assert_eq!(values(&cluster), "xx3x");
 
     cluster.sh("kvctl compact 15 --yes").expect_code(0);

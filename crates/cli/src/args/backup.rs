@@ -47,7 +47,7 @@ Examples:
   kvctl backup list /mnt/backup/kvctl
   kvctl backup list s3://backups/kvctl -o json
 
-It reads only a few files, and needs neither a cluster nor a key.")]
+It needs neither a cluster nor a key. It reads few files, so only `verify` finds all damage.")]
     List(ArchiveArgs),
     /// Read every file of an archive, and check it
     Verify(VerifyArchiveArgs),
@@ -82,6 +82,12 @@ pub(crate) struct S3Args {
     pub(crate) s3_credentials: Option<PathBuf>,
 }
 
+impl S3Args {
+    pub(crate) fn is_given(&self) -> bool {
+        self.s3_endpoint.is_some() || self.s3_credentials.is_some()
+    }
+}
+
 /// How an archive is decrypted.
 #[derive(Args, Debug, Default)]
 pub(crate) struct ReadArchiveArgs {
@@ -98,8 +104,8 @@ Examples:
   kvctl backup run s3://backups/kvctl --keep 30d --metrics 127.0.0.1:9379
   kvctl backup run s3://backups/kvctl --recipient \"$(age-keygen -y key.txt)\"
 
-It follows failovers, waits while the cluster or the storage is unavailable, and continues where
-an earlier run has stopped. With auth, it needs the role root.")]
+It continues where an earlier run has stopped. Once started, it follows failovers, and waits while
+the cluster or the storage is unavailable. With auth, it needs the role root.")]
 pub(crate) struct BackupRunArgs {
     #[command(flatten)]
     pub(crate) archive: ArchiveArgs,
@@ -115,6 +121,12 @@ pub(crate) struct BackupRunArgs {
     /// Encrypt to this public age key; may be repeated
     #[arg(long, value_name = "KEY")]
     pub(crate) recipient: Vec<String>,
+    /// Continue an encrypted archive without encryption
+    #[arg(long, conflicts_with = "recipient")]
+    pub(crate) no_encryption: bool,
+    /// Write a new base snapshot now, for example after `verify` has found damage
+    #[arg(long)]
+    pub(crate) new_base: bool,
     /// Serve Prometheus metrics at /metrics on this address
     #[arg(long, value_name = "HOST:PORT")]
     pub(crate) metrics: Option<String>,

@@ -20,6 +20,7 @@ use super::prefetch::prefetch;
 use super::storage::{self, Created, Destination, Page, Storage, StorageError};
 use crate::args::{ReadArchiveArgs, S3Args};
 use crate::failure::Failure;
+use crate::quote::quoted;
 use crate::snapshot::Console;
 
 /// A storage that has never responded is probably misconfigured, so it gets little time.
@@ -80,6 +81,11 @@ impl Archive {
         self.storage.location(path)
     }
 
+    pub(super) fn verify_hint(&self) -> String {
+        let location = self.location("");
+        format!("to check all files, run: kvctl backup verify {}", quoted(&location))
+    }
+
     pub(super) fn missing(&self, name: impl FileName) -> ArchiveError {
         ArchiveError::Missing(self.location(&name.path()))
     }
@@ -100,7 +106,8 @@ impl Archive {
             };
             self.failed_requests.fetch_add(1, Relaxed);
             let patience = if self.has_responded.load(Relaxed) { PATIENCE } else { FIRST_PATIENCE };
-            let may_retry = error.is_transient && start.elapsed() < patience;
+            let may_retry =
+                error.is_transient && (start.elapsed() < patience || pause == PAUSE_MIN);
             let error = ArchiveError::Storage(self.location(path), error.text);
             if !may_retry && !self.retries_forever.load(Relaxed) {
                 return Err(error);
@@ -210,6 +217,15 @@ impl Archive {
             let file = archive.read(id, Some(&cluster_id))?;
             archive.changes(&file).map(|changes| (file, changes))
         })
+    }
+
+    /// Verifies the checksums of the parts of a base, which needs no key.
+    pub(super) fn check_parts(
+        &self,
+        (base, cluster_id): (&Base, &str),
+        on_read: impl Fn(),
+    ) -> Result<(), ArchiveError> {
+        base.part_ids().try_for_each(|id| self.read::<()>(id, Some(cluster_id)).map(|_| on_read()))
     }
 
     /// Passes the state in a base to `read`. The outer error is that of a part, and the inner one

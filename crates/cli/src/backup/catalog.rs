@@ -8,7 +8,7 @@ use kvstore::wire::feed::Moment;
 use super::archive::{Archive, SEGMENTS_AHEAD};
 use super::envelope::Envelope;
 use super::error::ArchiveError;
-use super::layout::{Base, BaseId, PartId, Segment, SegmentId};
+use super::layout::{Base, PartId, Segment, SegmentId};
 use super::prefetch::prefetch;
 use crate::exit::Exit;
 use crate::failure::Failure;
@@ -53,19 +53,17 @@ impl Catalog {
             return problems.pop().map_or(Ok(None), Err);
         };
         let (cluster_id, head) = (file.cluster_id().to_owned(), (id, file.into_content()));
-        // The other files are listed later, so they include all that `head` refers to.
-        let Segment { base: newest, kept_from, .. } = head.1.clone();
-        let is_kept = |id: &BaseId| Some(*id) >= kept_from && id.segment <= head.0;
+        // The parts are listed later, so they include all that `head` refers to.
+        let Segment { base: newest, kept: mut ids, .. } = head.1.clone();
+        ids.sort();
         let mut parts = archive.list::<PartId>()?;
-        parts.retain(|id, _| is_kept(&id.base));
-        segments.retain(|id, _| Some(*id) >= kept_from.map(|base| base.segment));
-        let mut ids = archive.list::<BaseId>()?;
-        ids.extend(kept_from.map(|id| (id, 0)));
-        ids.retain(|id, _| is_kept(id) && newest.as_ref().is_none_or(|it| it.id != *id));
+        parts.retain(|id, _| ids.binary_search(&id.base).is_ok());
+        segments.retain(|id, _| Some(*id) >= ids.first().map(|base| base.segment));
+        ids.retain(|id| newest.as_ref().is_none_or(|it| it.id != *id));
         let (reader, cluster) = (Arc::clone(archive), cluster_id.clone());
         let read = move |id| reader.read::<Base>(id, Some(&cluster));
         let mut bases = Vec::new();
-        for base in prefetch(ids.into_keys(), SEGMENTS_AHEAD, read) {
+        for base in prefetch(ids.into_iter(), SEGMENTS_AHEAD, read) {
             match base {
                 Ok(file) => bases.push(file.into_content()),
                 Err(error) if error.is_damage() => problems.push(error),
@@ -134,7 +132,8 @@ impl Catalog {
             last_segment: None,
             problem: None,
         };
-        let ids = std::iter::successors(Some(base.id.segment), |id| Some(id.next()));
+        let first = base.id.segment;
+        let ids = (first.number..u64::MAX).map(|number| SegmentId { number, ..first });
         let ids = ids.take_while(|id| self.segments.contains_key(id) && is_intact(*id));
         for id in Vec::from_iter(ids).into_iter().rev() {
             let Segment { end, is_last, .. } = match archive.read(id, Some(&self.cluster_id)) {

@@ -16,7 +16,7 @@ pub(super) enum ArchiveError {
     Version(String),
     #[error("{0} is encrypted; give its private key with --identity FILE")]
     NoKey(String),
-    #[error("{0} is encrypted to another key than that of --identity")]
+    #[error("no key of --identity can decrypt {0}")]
     WrongKey(String),
     #[error("another process has written or removed {0}")]
     Conflict(String),

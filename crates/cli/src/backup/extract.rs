@@ -22,7 +22,8 @@ pub(super) async fn run(console: Console, args: ExtractArgs) -> Result<(), Failu
     let output = NewSnapshot::create(&file)?;
     let (writer, directory, progress) = (output.writer()?, output.directory(), console.clone());
     let work = spawn_blocking(move || {
-        let (replay, moment) = restore(archive.source(), &keys, target, (&directory, &progress))?;
+        let (replay, moment, _) =
+            restore(archive.source(), &keys, target, (&directory, &progress))?;
         let bytes = writer.write(&replay, format, &progress)?;
         Ok::<_, Failure>((moment, replay.store().size().keys, bytes))
     });

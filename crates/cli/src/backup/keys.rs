@@ -1,4 +1,4 @@
-//! Encrypts to the public keys of age (recipients), and decrypts with its private keys (identities).
+//! Encrypts to public age keys (recipients), and decrypts with private ones (identities).
 
 use std::io::{self, Read, Write};
 use std::path::PathBuf;

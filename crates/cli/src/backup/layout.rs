@@ -52,8 +52,9 @@ pub(super) struct Segment {
     pub(super) end: ChainEnd,
     /// A base that became complete with this segment. Its description is written next.
     pub(super) base: Option<Base>,
-    /// The oldest base that is kept. Earlier files may be deleted from now on.
-    pub(super) kept_from: Option<BaseId>,
+    /// The bases that are kept, oldest first. Other bases, and the segments before the first base,
+    /// may be deleted from now on.
+    pub(super) kept: Vec<BaseId>,
     /// The size of the entries since the newest base.
     pub(super) bytes_since_base: u64,
     /// A gap follows, so the chain ends here.

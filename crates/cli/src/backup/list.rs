@@ -1,5 +1,6 @@
 //! `backup list`: the revisions and times that an archive can restore.
 
+use std::collections::BTreeSet;
 use std::io::{self, Write};
 
 use serde_json::{Value, json};
@@ -8,6 +9,7 @@ use super::archive::Archive;
 use super::catalog::{Catalog, Range};
 use super::time::{local, moment_json, utc};
 use crate::args::{ArchiveArgs, ReadArchiveArgs};
+use crate::exit::Exit;
 use crate::failure::Failure;
 use crate::output::{Answer, size};
 use crate::snapshot::Console;
@@ -22,8 +24,10 @@ pub(super) fn run(console: &Console, args: &ArchiveArgs) -> Result<(), Failure> 
     problems.extend(ranges.iter().flat_map(|range| &range.problem).map(ToString::to_string));
     problems.sort();
     problems.dedup();
-    problems.iter().for_each(|problem| console.warn(problem));
-    console.print(&Listing { catalog: &catalog, ranges: &ranges })
+    console.print(&Listing { catalog: &catalog, ranges: &ranges })?;
+    let Some((first, others)) = problems.split_first() else { return Ok(()) };
+    let failure = others.iter().take(20).fold(Failure::new(Exit::Damaged, first), Failure::detail);
+    Err(failure.hint(archive.verify_hint()))
 }
 
 pub(super) struct Listing<'a> {
@@ -37,7 +41,7 @@ impl Answer for Listing<'_> {
         writeln!(out, "cluster   {}", catalog.cluster_id.escape_debug())?;
         writeln!(out, "size      {}", size(catalog.bytes()))?;
         writeln!(out, "bases     {}", ranges.iter().map(|it| it.bases.len()).sum::<usize>())?;
-        for recipient in catalog.bases.last().iter().flat_map(|base| &base.recipients) {
+        for recipient in BTreeSet::from_iter(catalog.bases.iter().flat_map(|it| &it.recipients)) {
             writeln!(out, "key       {}", recipient.escape_debug())?;
         }
         for (place, Range { first, last, until_ms, .. }) in ranges.iter().enumerate() {
@@ -48,7 +52,9 @@ impl Answer for Listing<'_> {
             writeln!(out, "to        revision {}, {}", last.revision, local(*until_ms))?;
         }
         match ranges.last() {
-            None => writeln!(out, "nothing can be restored, because no base is complete"),
+            None => {
+                writeln!(out, "nothing can be restored, because no base is complete and intact")
+            }
             Some(range) if range.problem.is_none() && range.last_segment < Some(catalog.head.0) => {
                 writeln!(out, "gap       later changes have no complete base yet")
             }

@@ -10,12 +10,13 @@ use kvstore::wire::feed::{Changes, Moment};
 use kvstore::{Replay, Revision};
 use raft::node::{Configuration, Index, Position, SnapshotPoint, Term};
 
-use super::archive::Archive;
+use super::archive::{Archive, SEGMENTS_AHEAD};
 use super::catalog::{Catalog, Range};
 use super::error::ArchiveError;
 use super::layout::{Base, FileName, Segment};
+use super::prefetch::prefetch;
 use super::storage::Destination;
-use super::time::{describe, local};
+use super::time::{describe, local, revision_and_time};
 use crate::args::{ReadArchiveArgs, S3Args};
 use crate::exit::Exit;
 use crate::failure::Failure;
@@ -59,24 +60,28 @@ impl Target {
     }
 }
 
-/// Restores a state. Its large values are kept in a temporary file in `scratch`.
+/// Restores a state, and returns it with the ID of its cluster. Its large values are kept in a
+/// temporary file in `scratch`.
 pub(crate) fn restore(
     source: (&Destination, &S3Args),
     keys: &ReadArchiveArgs,
     target: Target,
     (scratch, console): (&Path, &Console),
-) -> Result<(Replay, Moment), Failure> {
-    restore_from(&Archive::open(source, keys, console)?, target, scratch)
+) -> Result<(Replay, Moment, String), Failure> {
+    let archive = Archive::open(source, keys, console)?;
+    let catalog = Catalog::require(&archive)?;
+    let (replay, moment) = restore_from(&archive, &catalog, target, scratch)?;
+    Ok((replay, moment, catalog.cluster_id))
 }
 
 pub(super) fn restore_from(
     archive: &Arc<Archive>,
+    catalog: &Catalog,
     target: Target,
     scratch: &Path,
 ) -> Result<(Replay, Moment), Failure> {
-    let catalog = Catalog::require(archive)?;
     let ranges = catalog.ranges(archive, |_| true)?;
-    let range = select_range(archive, &catalog, &ranges, target)?;
+    let range = select_range(archive, catalog, &ranges, target)?;
     let mut first_problem = None;
     for base in range.bases.iter().rev().filter(|base| target.is_at_or_after(base.moment)) {
         let problem = match load(archive, (base, &catalog.cluster_id), scratch)? {
@@ -84,7 +89,7 @@ pub(super) fn restore_from(
                 first_problem
                     .inspect(|it| archive.console.warn(&format!("{it}; using an older base")));
                 let progress = Progress::new(replay, base.moment, target);
-                return follow(archive, (&catalog, range, base), progress);
+                return follow(archive, (catalog, range, base), progress);
             }
             Err(problem) if problem.is_damage() || problem.is_about_keys() => problem,
             Err(error) => return Err(error.into()),
@@ -93,24 +98,25 @@ pub(super) fn restore_from(
     }
     let Some(problem) = first_problem else { return Err(Failure::usage("no base was found")) };
     if problem.is_about_keys() {
-        return Err(Failure::from(problem).detail(format!(
-            "with the right key, the last restorable revision is {}",
-            revision_and_time(range.last)
-        )));
+        return Err(with_right_key(problem.into(), range.last));
     }
     let earlier = ranges.iter().rfind(|it| it.first.index < range.first.index);
-    Err(with_last_restorable(problem.into(), earlier.map(|it| it.last)))
+    let last = earlier.map(|range| last_intact(archive, catalog, range));
+    Err(with_last_restorable(archive, problem.into(), last))
 }
 
-fn revision_and_time(moment: Moment) -> String {
-    format!("{} ({})", moment.revision, local(moment.time_ms))
+pub(super) fn with_right_key(failure: Failure, last: Moment) -> Failure {
+    let text = revision_and_time(last);
+    failure
+        .detail(format!("with the right key, the last restorable revision is {text}"))
+        .field("last_restorable_revision", last.revision.0)
 }
 
-fn with_last_restorable(failure: Failure, last: Option<Moment>) -> Failure {
+fn with_last_restorable(archive: &Archive, failure: Failure, last: Option<Moment>) -> Failure {
     let Some(last) = last else {
         return failure
             .detail("no revision up to that point can be restored")
-            .hint("to see what can be restored, run: kvctl backup verify DEST");
+            .hint(archive.verify_hint());
     };
     failure
         .detail(format!("the last restorable revision before that is {}", revision_and_time(last)))
@@ -118,9 +124,19 @@ fn with_last_restorable(failure: Failure, last: Option<Moment>) -> Failure {
         .field("last_restorable_revision", last.revision.0)
 }
 
+/// The last moment of a range that the intact segments after its newest base reach.
+fn last_intact(archive: &Arc<Archive>, catalog: &Catalog, range: &Range) -> Moment {
+    let Some((base, last)) = range.bases.last().zip(range.last_segment) else { return range.last };
+    let ids = catalog.segments.range(base.id.segment..=last).map(|(id, _)| *id);
+    let (archive, cluster_id) = (Arc::clone(archive), catalog.cluster_id.clone());
+    let read = move |id| archive.read::<Segment>(id, Some(&cluster_id)).ok();
+    let ends = prefetch(ids, SEGMENTS_AHEAD, read).map_while(|it| Some(it?.content().end.latest));
+    ends.last().filter(|end| end.index > base.id.index).unwrap_or(base.moment)
+}
+
 /// Finds the range that has the target, so that a hopeless restore fails before it loads a base.
 fn select_range<'a>(
-    archive: &Archive,
+    archive: &Arc<Archive>,
     catalog: &Catalog,
     ranges: &'a [Range],
     target: Target,
@@ -140,11 +156,9 @@ fn select_range<'a>(
     let failure = match (before, problem) {
         (Some(range), _) if target.is_covered_by(range.last, range.until_ms) => return Ok(range),
         (_, Some(problem)) => problem.into(),
-        (Some(range), None) if target == Target::Latest => {
-            if !is_at_end(range) {
-                archive.console.warn("the archive has later changes, but no base for them yet");
-            }
-            return Ok(range);
+        (Some(range), None) if target == Target::Latest && is_at_end(range) => return Ok(range),
+        (Some(_), None) if after.is_none() && !before.is_some_and(is_at_end) => {
+            Failure::new(Exit::Compacted, "the changes after the last gap have no base yet")
         }
         (Some(range), None) if is_at_end(range) => {
             Failure::new(Exit::Refused, format!("the archive does not reach {wanted} yet"))
@@ -165,7 +179,14 @@ fn select_range<'a>(
     let failure = next.into_iter().fold(failure, Failure::detail);
     Err(match before {
         None if after.is_some() => failure,
-        _ => with_last_restorable(failure, before.map(|range| range.last)),
+        Some(range) if is_at_end(range) && failure.exit() == Exit::Refused => {
+            with_last_restorable(archive, failure, Some(range.last))
+        }
+        _ => with_last_restorable(
+            archive,
+            failure,
+            before.map(|it| last_intact(archive, catalog, it)),
+        ),
     })
 }
 
@@ -226,7 +247,9 @@ fn follow(
                 archive.console.warn(&format!("{problem}; later entries were not applied"));
                 break;
             }
-            Err(problem) => return Err(with_last_restorable(problem.into(), Some(progress.last))),
+            Err(problem) => {
+                return Err(with_last_restorable(archive, problem.into(), Some(progress.last)));
+            }
         }
     }
     Ok(progress.best)
@@ -236,9 +259,9 @@ fn follow(
 struct Progress {
     replay: Replay,
     target: Target,
-    /// The result so far. For a revision, its moment is the first that has reached the revision.
+    /// The result so far, and the first moment that has reached its revision.
     best: (Replay, Moment),
-    /// The last moment that the log has reached.
+    /// The first moment with the last revision that the log has reached.
     last: Moment,
     /// No later entry can change the result.
     is_final: bool,
@@ -270,16 +293,19 @@ impl Progress {
             if moment.revision != revision {
                 return Err(invalid("its entries lead to another revision than in the cluster"));
             }
+            let had_target = self.has_target();
+            if revision != self.last.revision {
+                self.last = moment;
+            }
             match target {
-                Target::Revision(revision) if !self.has_target() => {
+                Target::Revision(revision) if !had_target => {
                     self.best.1 = Moment { revision, ..moment };
                 }
                 Target::Latest | Target::Time(_) if chosen == Some(index) => {
-                    self.best = (self.replay.clone(), moment);
+                    self.best = (self.replay.clone(), self.last);
                 }
                 _ => {}
             }
-            self.last = moment;
             if !target.is_at_or_after(moment) {
                 self.is_final = true;
                 return Ok(());

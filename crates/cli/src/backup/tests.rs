@@ -6,6 +6,7 @@ use std::sync::{Arc, Mutex};
 
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
+use kvstore::Replay;
 use kvstore::store::command::Command;
 use kvstore::store::{Action, Condition, FeatureLevel, Operation, Store, StoreLimits};
 use kvstore::wire::feed::{Changes, FeedEntry, Moment};
@@ -88,6 +89,10 @@ fn reader(files: &Files) -> Arc<Archive> {
     archive(files, Arc::default())
 }
 
+fn restore(archive: &Arc<Archive>, target: Target) -> Result<(Replay, Moment), Failure> {
+    restore_from(archive, &Catalog::require(archive)?, target, &std::env::temp_dir())
+}
+
 /// A cluster whose entry N is applied at the time 10 * N, and makes the revision N.
 struct Cluster {
     states: Vec<Store>,
@@ -131,7 +136,7 @@ impl Cluster {
     fn expect_restored(&self, archive: &Arc<Archive>, index: u64) {
         let moment = self.moment(index);
         for target in [Target::Revision(moment.revision), Target::Time(moment.time_ms)] {
-            let restored = restore_from(archive, target, &std::env::temp_dir());
+            let restored = restore(archive, target);
             let (replay, found) = restored.unwrap_or_else(|it| panic!("{target:?}: {it}"));
             assert_eq!(
                 (replay.store().hash(), found),
@@ -165,7 +170,9 @@ impl Process {
     fn start(files: &Files) -> Process {
         let changes_left = Arc::new(AtomicU32::new(u32::MAX));
         let archive = archive(files, Arc::clone(&changes_left));
-        let writer = Writer::open(Arc::clone(&archive), "c".into()).unwrap();
+        let writer =
+            Writer::open(Arc::clone(&archive), "c".into(), Catalog::read(&archive).unwrap())
+                .unwrap();
         Process { archive, writer, changes_left, uploaded: None }
     }
 
@@ -185,12 +192,13 @@ impl Process {
                 self.uploaded.take_if(reached).map_or(Ok(()), |it| self.writer.commit_base(it))?;
             }
             Step::Expire(_) if self.uploaded.is_some() => {}
-            Step::Expire(keep_ms) => {
+            Step::Expire(keep_ms) => loop {
                 self.writer.expire(cluster.end().until_ms.saturating_sub(keep_ms))?;
-                while self.writer.is_deleting() {
-                    std::thread::yield_now();
+                if !self.writer.is_cleaning() {
+                    break;
                 }
-            }
+                std::thread::yield_now();
+            },
             Step::Gap => {
                 self.uploaded.take().map_or(Ok(()), |base| self.writer.commit_base(base))?;
                 self.writer.end_chain()?;
@@ -320,7 +328,7 @@ fn damage_to_any_file_is_reported_with_a_revision_that_can_be_restored() {
         assert!(problems.len() == 1 && problems[0].starts_with(path), "{path}: {problems:?}");
         let claimed = findings.ranges.iter().flat_map(|it| it.first.index..=it.last.index);
         claimed.for_each(|index| cluster.expect_restored(&archive, index));
-        match restore_from(&archive, Target::Latest, &std::env::temp_dir()) {
+        match restore(&archive, Target::Latest) {
             Ok((_, moment)) => assert_eq!(moment.index, 12, "{path}"),
             Err(failure) => {
                 let named = failure.json()["error"]["last_restorable_revision"].as_u64();
@@ -331,10 +339,55 @@ fn damage_to_any_file_is_reported_with_a_revision_that_can_be_restored() {
 }
 
 #[test]
+fn retention_keeps_an_older_base_in_place_of_a_damaged_one() {
+    let (files, cluster, mut process) = example();
+    let is_part = |file: &(&String, &mut Vec<u8>)| file.0.starts_with("parts/");
+    files.lock().unwrap().iter_mut().rfind(is_part).unwrap().1.pop();
+    process.step(Step::Expire(0), &cluster).unwrap();
+    cluster.expect_restored(&reader(&files), 12);
+}
+
+#[test]
+fn a_writer_that_was_paused_cannot_reuse_the_names_of_expired_segments() {
+    let (files, mut cluster) = (Files::default(), Cluster::new());
+    let (mut before_first, mut after_first) = (Process::start(&files), Process::start(&files));
+    after_first.step(Step::Start, &cluster).unwrap();
+    let mut current = Process::start(&files);
+    for step in [Step::Append, Step::UploadBase, Step::Append, Step::CommitBase, Step::Expire(0)] {
+        cluster.write();
+        current.step(step, &cluster).unwrap();
+    }
+    for paused in [&mut after_first, &mut before_first] {
+        let failure = paused.step(Step::Append, &cluster).unwrap_err();
+        assert!(failure.to_string().contains("another process"), "{failure}");
+    }
+    assert_eq!(verify(&reader(&files)).unwrap().problems, []);
+}
+
+#[test]
+fn the_latest_state_is_never_one_before_a_gap() {
+    let (files, mut cluster, mut process) = example();
+    for step in [Step::Gap, Step::Start, Step::UploadBase, Step::Append, Step::CommitBase] {
+        let failure = restore(&reader(&files), Target::Latest).err();
+        assert!(matches!(step, Step::Gap | Step::Start) || failure.is_some(), "{step:?}");
+        cluster.write();
+        process.step(step, &cluster).unwrap();
+    }
+    process.step(Step::Append, &cluster).unwrap();
+    let mut paths = Vec::from_iter(files.lock().unwrap().keys().cloned());
+    paths.retain(|path| path.starts_with("bases/"));
+    files.lock().unwrap().remove(paths.last().unwrap());
+    let failure = restore(&reader(&files), Target::Latest).unwrap_err().to_string();
+    assert!(failure.contains("is missing") && failure.contains("--rev 12"), "{failure}");
+}
+
+#[test]
 fn another_cluster_cannot_write_to_an_archive() {
     let (files, ..) = example();
     let before = files.lock().unwrap().clone();
-    let opened = Writer::open(archive(&files, Arc::new(u32::MAX.into())), "other".into());
+    let archive = archive(&files, Arc::new(u32::MAX.into()));
+    let opened =
+        Writer::open(Arc::clone(&archive), "other".into(), Catalog::read(&archive).unwrap());
     assert!(opened.err().unwrap().to_string().contains("archive of another cluster"));
     assert_eq!(*files.lock().unwrap(), before);
 }

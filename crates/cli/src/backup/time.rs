@@ -1,7 +1,7 @@
 //! Reads times as people type them, and prints them with their zone.
 
 use jiff::civil::{Date, DateTime, Time};
-use jiff::tz::TimeZone;
+use jiff::tz::{Offset, TimeZone};
 use jiff::{SignedDuration, Span, SpanRelativeTo, Timestamp, ZonedDateTime};
 use kvstore::wire::feed::Moment;
 use serde_json::{Value, json};
@@ -11,6 +11,9 @@ const FORMS: &str =
 
 /// Parses the argument of `--time`, and returns milliseconds since the Unix epoch.
 pub(crate) fn parse(text: &str) -> Result<u64, String> {
+    if std::env::var_os("TZ").is_some() && TimeZone::try_system().is_err() {
+        return Err("the variable TZ names no known time zone; write it like Europe/Berlin".into());
+    }
     let time = parse_at(text, &Timestamp::now().to_zoned_datetime(TimeZone::system()))?;
     u64::try_from(time.as_millisecond()).map_err(|_| "the time is before 1970".to_owned())
 }
@@ -24,26 +27,26 @@ fn parse_at(text: &str, now: &ZonedDateTime) -> Result<Timestamp, String> {
             span.to_duration(SpanRelativeTo::days_are_24_hours()).map_err(|_| invalid())?;
         return now.timestamp().checked_add(duration).map_err(|_| invalid());
     }
-    if let Ok(time) = text.parse::<Timestamp>() {
-        return Ok(time);
+    if let Some(seconds) = text.strip_prefix('@') {
+        return seconds
+            .parse()
+            .ok()
+            .and_then(|it| Timestamp::from_second(it).ok())
+            .ok_or_else(invalid);
     }
-    let (local, zone) = match text.rsplit_once(' ') {
-        Some((local, offset)) if offset.starts_with(['+', '-']) => {
-            return format!("{local}{offset}").parse().map_err(|_| invalid());
+    let (local, zone) = split_zone(&text);
+    let (time_zone, abbreviation) = match zone {
+        "" => (now.time_zone().clone(), None),
+        "Z" | "z" | "UTC" | "utc" => (TimeZone::UTC, None),
+        offset if offset.starts_with(['+', '-']) => (fixed_zone(offset).ok_or_else(invalid)?, None),
+        name if name.contains('/') => {
+            (TimeZone::get(name).map_err(|_| "the time zone is unknown".to_owned())?, None)
         }
-        Some((local, name)) if name.starts_with(char::is_alphabetic) => (local, Some(name)),
-        _ => (text.as_str(), None),
+        abbreviation => (now.time_zone().clone(), Some(abbreviation)),
     };
-    // The parser ignores an offset or a zone that follows a civil time.
-    if local.contains(['+', '[']) {
-        return Err(invalid());
-    }
-    let named = zone.filter(|name| name.contains('/') || name.eq_ignore_ascii_case("utc"));
-    let time_zone = named.map_or(Ok(now.time_zone().clone()), TimeZone::get);
-    let time_zone = time_zone.map_err(|_| "the time zone is unknown".to_owned())?;
     let civil = civil_time(local, time_zone.to_datetime(now.timestamp()).date());
     let civil = time_zone.to_ambiguous_timestamp(civil.ok_or_else(invalid)?);
-    let Some(abbreviation) = zone.filter(|_| named.is_none()) else {
+    let Some(abbreviation) = abbreviation else {
         return civil.unambiguous().map_err(|_| {
             "the clocks were changed at that time; add the offset, such as +01:00".to_owned()
         });
@@ -57,9 +60,21 @@ fn parse_at(text: &str, now: &ZonedDateTime) -> Result<Timestamp, String> {
     })
 }
 
+/// A zone is what follows the digits of the time of day.
+fn split_zone(text: &str) -> (&str, &str) {
+    let is_time = |it: char| it.is_ascii_digit() || ":.".contains(it);
+    let rest = text.split_once(':').map_or("", |(_, rest)| rest.trim_start_matches(is_time));
+    (text.strip_suffix(rest).unwrap_or(text), rest.trim())
+}
+
+fn fixed_zone(offset: &str) -> Option<TimeZone> {
+    let midnight: Timestamp = format!("1970-01-01T00:00{offset}").parse().ok()?;
+    let offset = Offset::from_seconds(-i32::try_from(midnight.as_second()).ok()?);
+    offset.ok().map(TimeZone::fixed)
+}
+
 fn civil_time(text: &str, today: Date) -> Option<DateTime> {
     let time = |text: &str| match text.split_once(':')? {
-        _ if text.contains('-') => None,
         (hour, _) if hour.len() == 1 => format!("0{text}").parse::<Time>().ok(),
         _ => text.parse().ok(),
     };
@@ -89,7 +104,11 @@ pub(super) fn utc(time_ms: u64) -> String {
 
 /// `revision 7 (2026-12-27 14:05:00.000 CET)`.
 pub(crate) fn describe(moment: Moment) -> String {
-    format!("revision {} ({})", moment.revision, local(moment.time_ms))
+    format!("revision {}", revision_and_time(moment))
+}
+
+pub(super) fn revision_and_time(moment: Moment) -> String {
+    format!("{} ({})", moment.revision, local(moment.time_ms))
 }
 
 pub(super) fn moment_json(moment: Moment) -> Value {
@@ -120,6 +139,10 @@ mod tests {
             ("2026-10-25 02:30 CEST", "2026-10-25T00:30:00Z"),
             ("2026-10-25 02:30 CET", "2026-10-25T01:30:00Z"),
             ("2026-12-27", "2026-12-26T23:00:00Z"),
+            ("2026-10-25 2:30 +01:00", "2026-10-25T01:30:00Z"),
+            ("yesterday 02:30 +01", "2026-12-26T01:30:00Z"),
+            ("02:40:37Z", "2026-12-27T02:40:37Z"),
+            ("@1798372800", "2026-12-27T12:00:00Z"),
             ("9:30", "2026-12-27T08:30:00Z"),
             ("yesterday 23:00", "2026-12-26T22:00:00Z"),
             ("10m ago", "2026-12-27T11:50:00Z"),
@@ -133,7 +156,7 @@ mod tests {
     #[test]
     fn an_unclear_time_is_refused() {
         let unclear =
-            ["", "10m", "1405", "ago", "14:05+02", "14:05-02", "12/27/2026", "2026-02-30"];
+            ["", "10m", "1405", "ago", "14:05+x", "14:05 EST", "12/27/2026", "2026-02-30"];
         for text in unclear.into_iter().chain(["2026-10-25 02:30", "2026-12-27 2:05 PM"]) {
             assert!(parsed(text).is_err(), "{text}: {:?}", parsed(text));
         }

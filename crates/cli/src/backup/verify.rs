@@ -9,10 +9,11 @@ use super::archive::{Archive, SEGMENTS_AHEAD};
 use super::catalog::{Catalog, Range};
 use super::envelope::Envelope;
 use super::error::ArchiveError;
-use super::layout::{Base, BaseId, FileName, Segment, SegmentId};
+use super::layout::{Base, FileName, Segment, SegmentId};
 use super::list::Listing;
 use super::prefetch::prefetch;
-use super::time::local;
+use super::replay::with_right_key;
+use super::time::revision_and_time;
 use crate::args::VerifyArchiveArgs;
 use crate::exit::Exit;
 use crate::failure::Failure;
@@ -31,7 +32,10 @@ pub(super) struct Findings {
 pub(super) fn run(console: &Console, args: &VerifyArchiveArgs) -> Result<(), Failure> {
     let archive = Archive::open(args.archive.source(), &args.keys, console)?;
     let Findings { catalog, ranges, problems } = verify(&archive)?;
-    console.print(&Listing { catalog: &catalog, ranges: &ranges })?;
+    // Without the key, the list would wrongly suggest that data was lost.
+    if !problems.iter().any(ArchiveError::is_about_keys) {
+        console.print(&Listing { catalog: &catalog, ranges: &ranges })?;
+    }
     if !archive.keys.decrypts() && catalog.bases.iter().any(|base| !base.recipients.is_empty()) {
         console.warn("only the checksums of encrypted files were verified; add --identity FILE");
     }
@@ -46,21 +50,17 @@ pub(super) fn run(console: &Console, args: &VerifyArchiveArgs) -> Result<(), Fai
     let lines = others.iter().take(SHOWN_MAX).map(ToString::to_string);
     let lines = lines.chain(more.map(|count| format!("and {count} further problems")));
     let failure = lines.fold(Failure::from(first.clone()), Failure::detail);
-    let last = ranges.last().map(|range| range.last);
-    let with_all_keys = || catalog.head.1.end.latest.revision;
-    Err(match last {
+    let failure = match ranges.last().map(|range| range.last) {
         Some(last) => failure
-            .detail(format!(
-                "the last restorable revision is {} ({})",
-                last.revision,
-                local(last.time_ms)
-            ))
+            .detail(format!("the last restorable revision is {}", revision_and_time(last)))
             .field("last_restorable_revision", last.revision.0),
-        None if first.is_about_keys() => failure.detail(format!(
-            "with the right key, the last restorable revision is {}",
-            with_all_keys()
-        )),
+        None if first.is_about_keys() => with_right_key(failure, catalog.head.1.end.latest),
         None => failure.detail("no revision can be restored"),
+    };
+    let latest = catalog.head.1.end.latest.index;
+    Err(match first.is_damage() && ranges.last().is_none_or(|it| it.last.index < latest) {
+        true => failure.hint("to protect later changes, restart the backup once with --new-base"),
+        false => failure,
     })
 }
 
@@ -69,7 +69,8 @@ pub(super) fn verify(archive: &Arc<Archive>) -> Result<Findings, Failure> {
         let findings = verify_once(archive, Catalog::require(archive)?)?;
         // A running backup may have deleted expired files meanwhile.
         if findings.problems.is_empty()
-            || Catalog::require(archive)?.head.1.kept_from == findings.catalog.head.1.kept_from
+            || Catalog::require(archive)?.head.1.kept.first()
+                == findings.catalog.head.1.kept.first()
         {
             return Ok(findings);
         }
@@ -119,8 +120,8 @@ fn verify_segments(
         Ok(file)
     };
     let files = prefetch(catalog.segments.keys().copied(), SEGMENTS_AHEAD, read);
-    let kept_from = catalog.head.1.kept_from;
-    let mut expected = Some(kept_from.map_or(SegmentId::FIRST, |base| base.segment));
+    let oldest = catalog.head.1.kept.first();
+    let mut expected = Some(oldest.map_or(SegmentId::FIRST, |base| base.segment));
     let (mut intact, mut previous_end) = (BTreeSet::new(), None);
     for ((&id, bytes), file) in catalog.segments.iter().zip(files) {
         bar.inc(*bytes);
@@ -137,11 +138,6 @@ fn verify_segments(
         intact.insert(id);
         expected = Some(if segment.is_last { id.next_chain() } else { id.next() });
         previous_end = (!segment.is_last).then_some(segment.end.index);
-        let is_lost =
-            |id: &BaseId| Some(*id) > kept_from && catalog.bases.iter().all(|it| it.id != *id);
-        if let Some(lost) = segment.base.map(|base| base.id).filter(is_lost) {
-            unless_fatal(archive.read::<Base>(lost, None), problems)?;
-        }
     }
     Ok(intact)
 }
@@ -155,8 +151,7 @@ fn verify_base(
     let stored = base.part_ids().map_while(|id| catalog.parts.get(&id)).sum::<u64>();
     let on_read = |_| bar.inc(stored / u64::from(base.parts.max(1)));
     if !archive.keys.decrypts() && !base.recipients.is_empty() {
-        let read = |id| archive.read::<()>(id, Some(&catalog.cluster_id)).map(|_| on_read(0));
-        return base.part_ids().try_for_each(read);
+        return archive.check_parts((base, &catalog.cluster_id), || on_read(0));
     }
     let summary = archive.read_base((base, &catalog.cluster_id), &on_read, read_summary)?;
     let damaged = |why| ArchiveError::Damaged(archive.location(&base.id.path()), why);

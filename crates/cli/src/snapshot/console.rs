@@ -1,4 +1,4 @@
-//! The output of the snapshot and backup commands: results on stdout, and warnings and progress on stderr.
+//! The output of `snapshot` and `backup`: results on stdout, and warnings and progress on stderr.
 
 use std::io::{self, IsTerminal, Write};
 

@@ -32,7 +32,7 @@ impl NewSnapshot {
     /// `path` must not exist, or be `-`.
     pub(crate) fn create(path: &Path) -> Result<NewSnapshot, Failure> {
         if unnamed::is_meant(path) {
-            check_stdout("kvctl backup extract DEST -")?;
+            check_stdout("name a file instead of -, or add: | gzip > FILE")?;
             let no_room = |error| unnamed::no_room(&std::env::temp_dir(), &error);
             return tempfile::tempfile().map(NewSnapshot::Stdout).map_err(no_room);
         }

@@ -55,12 +55,12 @@ pub(super) fn check_new_file(path: &Path) -> Result<(&Path, &str), Failure> {
     Ok((parent, name))
 }
 
-pub(super) fn check_stdout(command: &str) -> Result<(), Failure> {
+pub(super) fn check_stdout(hint: &str) -> Result<(), Failure> {
     if !io::stdout().is_terminal() {
         return Ok(());
     }
     Err(Failure::usage("cannot write a binary snapshot to a terminal; nothing was saved")
-        .hint(format!("redirect the output: {command} | gzip > FILE")))
+        .hint(hint))
 }
 
 /// What it is goes to stderr, since the snapshot itself goes to stdout.
@@ -69,7 +69,7 @@ async fn save_to_stdout(
     consistency: Consistency,
     format: SnapshotFormat,
 ) -> Result<(), Failure> {
-    check_stdout("kvctl snapshot save -")?;
+    check_stdout("redirect the output: kvctl snapshot save - | gzip > FILE")?;
     if format == SnapshotFormat::Etcd {
         let no_room = |error| unnamed::no_room(&std::env::temp_dir(), &error);
         let file = tempfile::tempfile().map_err(no_room)?;

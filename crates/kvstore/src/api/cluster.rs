@@ -144,11 +144,11 @@ impl Cluster {
         Ok(self.transport.snapshot(consistency, Some(format)).await?)
     }
 
-    /// Reads the committed log entries after an index.
+    /// Reads the committed log entries after an index, and has those after `durable` kept.
     ///
     /// # Errors
     /// No server could respond, or the servers are too old.
-    pub async fn feed(&self, after: u64) -> Result<FeedPage, Error> {
-        Ok(self.transport.feed(after).await?)
+    pub async fn feed(&self, after: u64, durable: u64) -> Result<FeedPage, Error> {
+        Ok(self.transport.feed(after, durable).await?)
     }
 }

@@ -12,6 +12,7 @@ use crate::store::txn::Transaction;
 use crate::store::usage::UsageQuery;
 use crate::store::{Action, Operation};
 use crate::wire::auth::AuthRequest;
+use crate::wire::feed::FeedRequest;
 use crate::wire::request::Request;
 use crate::wire::snapshot::ExportRequest;
 use crate::wire::{Consistency, Kind};
@@ -49,8 +50,8 @@ pub(super) enum CallKind<'a> {
     /// A snapshot in another format.
     #[cfg_attr(not(feature = "server"), expect(dead_code, reason = "only servers have snapshots"))]
     Export(ExportRequest),
-    /// The committed entries after this index.
-    Feed(u64),
+    /// Committed entries.
+    Feed(FeedRequest),
     /// A measurement of what fills the store.
     Usage(&'a UsageQuery, Consistency),
     /// A write, perhaps one that was tried before under this name.

@@ -10,7 +10,7 @@ use crate::store::txn::Transaction;
 use crate::store::usage::{UsageQuery, UsageReport};
 use crate::store::watch::WatchFilter;
 use crate::store::{Action, HistoryPosition, LeaseId, Operation, Reply};
-use crate::wire::feed::FeedPage;
+use crate::wire::feed::{FeedPage, FeedRequest};
 use crate::wire::lease::{LeaseRequest, LeaseSubject};
 use crate::wire::query::{Query, QuerySubject, StoreAnswer, Watch};
 use crate::wire::request::Get;
@@ -101,8 +101,9 @@ impl Transport {
     }
 
     /// Reads the committed entries after an index.
-    pub(crate) async fn feed(&self, after: u64) -> Result<FeedPage, ClientError> {
-        Call::new(&self.inner, CallKind::Feed(after), self.inner.options.timeout).run_report().await
+    pub(crate) async fn feed(&self, after: u64, durable: u64) -> Result<FeedPage, ClientError> {
+        let kind = CallKind::Feed(FeedRequest { timeout_ms: 0, after, durable });
+        Call::new(&self.inner, kind, self.inner.options.timeout).run_report().await
     }
 
     /// Asks the leader about leases, or has it renew one.

@@ -55,7 +55,7 @@ pub(super) enum Draft<'a> {
     Request(Request),
     ReadTxn(ReadTxn),
     Export(ExportRequest),
-    Feed(u64),
+    Feed(FeedRequest),
     Usage(UsageRequest),
     Auth(&'a AuthRequest),
     Write(Route, SessionTag, WriteBody<'a>),
@@ -81,8 +81,9 @@ impl Draft<'_> {
                 request.0.timeout_ms = timeout_ms;
                 frame::encode(out, id, request, FRAME_BYTES_MAX)
             }
-            Draft::Feed(after) => {
-                frame::encode(out, id, &FeedRequest { timeout_ms, after: *after }, FRAME_BYTES_MAX)
+            Draft::Feed(request) => {
+                request.timeout_ms = timeout_ms;
+                frame::encode(out, id, request, FRAME_BYTES_MAX)
             }
             Draft::Usage(request) => {
                 request.timeout_ms = timeout_ms;
@@ -330,7 +331,7 @@ impl<'a> Call<'a> {
             }
             CallKind::Auth(request) => Ok(Draft::Auth(request)),
             CallKind::Export(request) => Ok(Draft::Export(*request)),
-            CallKind::Feed(after) => Ok(Draft::Feed(*after)),
+            CallKind::Feed(request) => Ok(Draft::Feed(*request)),
             CallKind::Usage(query, consistency) => {
                 let (query, consistency) = ((*query).clone(), *consistency);
                 Ok(Draft::Usage(UsageRequest { timeout_ms: 0, consistency, query }))

@@ -31,7 +31,7 @@ const HOLD_PERIOD: Duration = Duration::from_secs(10);
 
 #[derive(Debug, Default)]
 pub(super) struct Feed {
-    /// Ascending. Their times are on the monotonic clock, so a step of the wall clock corrects them.
+    /// Ascending. The times are on the monotonic clock, so a step of the wall clock corrects them.
     times: Vec<Moment>,
     hold: Option<Hold>,
 }
@@ -73,6 +73,7 @@ impl Feed {
         &mut self,
         local: &mut LocalMember,
         after: u64,
+        durable: u64,
     ) -> Result<FeedPage, ServiceError> {
         let not_ready = |text: &str| ServiceError::not_applied(ErrorKind::NotReady, text);
         let (now, cluster_id) = (local.started.elapsed(), local.cluster_id());
@@ -90,7 +91,7 @@ impl Feed {
         let (changes, after_checksum) = Default::default();
         let mut page = FeedPage { cluster_id, present, after_term: None, after_checksum, changes };
         let Some(after_term) = after_term else { return Ok(page) };
-        replica.hold_log_after(Some(Index(self.hold_after(after, now))));
+        replica.hold_log_after(Some(Index(self.hold_after(after.min(durable), now))));
         let mut read = |from, count| {
             let entries = replica.log_entries(Index(from), count, PAGE_BYTES_MAX);
             entries.map_err(|error| not_ready(&error.to_string()))

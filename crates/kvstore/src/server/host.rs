@@ -112,7 +112,9 @@ impl Host for Server {
             Inspection::Log { from, limit } => {
                 Report::Log(log_entries(&mut self.local, from, limit)?)
             }
-            Inspection::Feed { after } => Report::Feed(self.feed.page(&mut self.local, after)?),
+            Inspection::Feed { after, durable } => {
+                Report::Feed(self.feed.page(&mut self.local, after, durable)?)
+            }
         })
     }
 

@@ -172,6 +172,8 @@ pub enum Inspection {
     Feed {
         /// The index before the first one.
         after: u64,
+        /// The log is kept from this index on.
+        durable: u64,
     },
 }
 

@@ -9,6 +9,9 @@ use super::response::EntryKind;
 use crate::store::Revision;
 use crate::store::codec::{self, DecodeError};
 
+/// Bounds the memory of decoded [`Changes`].
+const LIST_MAX: usize = 1 << 19;
+
 /// Requests a [`FeedPage`], as a linearizable read. Any server may respond.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FeedRequest {
@@ -16,6 +19,8 @@ pub struct FeedRequest {
     pub timeout_ms: u32,
     /// The index of the last entry that the client has.
     pub after: u64,
+    /// The last entry that the client would still have after a crash. The log is kept from there.
+    pub durable: u64,
 }
 
 /// The entries that follow the requested index.
@@ -38,8 +43,10 @@ pub struct FeedPage {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Changes {
     /// The entries, in the order of the log.
+    #[serde(deserialize_with = "codec::at_most::<LIST_MAX, _, _>")]
     pub entries: Vec<FeedEntry>,
     /// When the server had applied some of them, in the same order.
+    #[serde(deserialize_with = "codec::at_most::<LIST_MAX, _, _>")]
     pub moments: Vec<Moment>,
 }
 

@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 
 use kvstore::wire::feed::{Changes, FeedEntry, FeedPage};
 
+use super::local_ms;
 use super::source::Source;
 use super::writer::diverged;
 use crate::backup::layout::ChainEnd;
@@ -22,10 +23,15 @@ const SMALL_PAGE_BYTES: usize = 256 << 10;
 const BATCH_BYTES: usize = 8 << 20;
 const QUEUED_BATCHES_MAX: usize = 24;
 
+/// If the cluster's clock is behind the archive by no more than this, times wait for it.
+const CLOCK_SKEW_MS_MAX: u64 = 60_000;
+
 /// The entries of one segment.
 pub(super) struct Batch {
     pub(super) changes: Changes,
     pub(super) end: ChainEnd,
+    /// When the cluster last had no later entry, on this machine's clock; 0 if that is unknown.
+    pub(super) current_ms: u64,
     bytes: usize,
 }
 
@@ -34,6 +40,8 @@ pub(super) enum FeedEnd {
     Stopped,
     /// No server has the next entry any more.
     Gap,
+    /// The times in a chain must not decrease, so a new one is needed.
+    ClockWentBack,
 }
 
 /// Starts to read after `end`. There is a batch for each interval, even if it is empty.
@@ -80,6 +88,9 @@ impl Reader {
                 None if page.present.index >= end.index => return Ok(FeedEnd::Gap),
                 _ => return Err(diverged()),
             }
+            if page.present.time_ms.saturating_add(CLOCK_SKEW_MS_MAX) < end.until_ms {
+                return Ok(FeedEnd::ClockWentBack);
+            }
             let (present, before) = (page.present.index, self.batch.bytes);
             self.batch.add(page);
             let is_small = self.batch.bytes - before < SMALL_PAGE_BYTES;
@@ -123,7 +134,19 @@ impl Reader {
 
 impl Batch {
     fn after(end: ChainEnd) -> Batch {
-        Batch { changes: Changes::default(), end, bytes: 0 }
+        Batch { changes: Changes::default(), end, current_ms: 0, bytes: 0 }
+    }
+
+    /// Appends the batches that are waiting, so that a slow storage needs fewer requests.
+    pub(super) fn merge_queued(&mut self, queue: &Receiver<Batch>) {
+        while self.bytes < BATCH_BYTES
+            && let Ok(mut next) = queue.try_recv()
+        {
+            self.changes.entries.append(&mut next.changes.entries);
+            self.changes.moments.append(&mut next.changes.moments);
+            (self.end, self.bytes) = (next.end, self.bytes + next.bytes);
+            self.current_ms = self.current_ms.max(next.current_ms);
+        }
     }
 
     fn add(&mut self, FeedPage { present, changes, .. }: FeedPage) {
@@ -143,6 +166,7 @@ impl Batch {
         }
         if end.latest.index == present.index {
             end.until_ms = end.until_ms.max(present.time_ms);
+            self.current_ms = local_ms();
         }
     }
 }

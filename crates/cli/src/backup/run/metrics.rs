@@ -29,8 +29,6 @@ pub(super) struct Metrics {
     archive: Arc<Archive>,
     /// The archive can restore every change up to this time.
     pub(super) current_ms: AtomicU64,
-    /// The writer has received every change up to this time.
-    pub(super) cluster_ms: AtomicU64,
     pub(super) base_ms: AtomicU64,
     pub(super) revision: AtomicU64,
     pub(super) gaps: AtomicU64,
@@ -38,8 +36,8 @@ pub(super) struct Metrics {
 
 impl Metrics {
     pub(super) fn new(archive: Arc<Archive>) -> Metrics {
-        let (current_ms, cluster_ms, base_ms, revision, gaps) = Default::default();
-        Metrics { archive, current_ms, cluster_ms, base_ms, revision, gaps }
+        let (current_ms, base_ms, revision, gaps) = Default::default();
+        Metrics { archive, current_ms, base_ms, revision, gaps }
     }
 
     pub(super) async fn listen(self: &Arc<Self>, address: &str) -> Result<(), Failure> {
@@ -82,7 +80,7 @@ impl Metrics {
     }
 
     fn text(&self) -> String {
-        let now_ms = kvstore::clock::unix_time().as_millis() as u64;
+        let now_ms = super::local_ms();
         let age = |time: &AtomicU64| match time.load(Relaxed) {
             0 => "+Inf".to_owned(),
             time_ms => {

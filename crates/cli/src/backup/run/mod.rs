@@ -26,6 +26,7 @@ use self::metrics::Metrics;
 use self::source::Source;
 use self::writer::Writer;
 use super::archive::Archive;
+use super::catalog::Catalog;
 use super::keys::Keys;
 use super::layout::{Base, ChainEnd};
 use super::storage;
@@ -65,9 +66,18 @@ pub(super) async fn run(global: &Global, args: BackupRunArgs) -> Result<(), Fail
     let source = Source::connect(CommandContext::new(global)?).await?;
     let stopping = source.clone();
     let mut work = spawn_blocking(move || {
-        let writer = Writer::open(Arc::clone(&archive), source.cluster_id())?;
-        archive.retry_forever();
-        Backup { archive, source, writer, metrics, args, bases: BaseSchedule::default() }.run()
+        let catalog = Catalog::read(&archive)?;
+        let newest = catalog.as_ref().and_then(|it| it.bases.last());
+        if let Some(key) = newest.and_then(|base| base.recipients.first())
+            && !(archive.keys.encrypts() || args.no_encryption)
+        {
+            return Err(Failure::usage("the archive is encrypted, but --recipient is missing")
+                .detail(format!("its key is {}", key.escape_debug()))
+                .hint("add --recipient KEY, or --no-encryption to continue without encryption"));
+        }
+        let writer = Writer::open(Arc::clone(&archive), source.cluster_id(), catalog)?;
+        let (bases, cluster_ms, current_ms) = Default::default();
+        Backup { archive, source, writer, metrics, args, bases, cluster_ms, current_ms }.run()
     });
     let ended = tokio::select! {
         ended = &mut work => Ok(ended),
@@ -88,6 +98,10 @@ struct Backup {
     metrics: Arc<Metrics>,
     args: BackupRunArgs,
     bases: BaseSchedule,
+    /// The time of the last batch on the cluster's clock.
+    cluster_ms: u64,
+    /// When the cluster last had nothing that is not written, on this machine's clock.
+    current_ms: Option<u64>,
 }
 
 #[derive(Default)]
@@ -99,19 +113,17 @@ struct BaseSchedule {
     failed: Option<(Instant, Duration)>,
 }
 
+fn local_ms() -> u64 {
+    kvstore::clock::unix_time().as_millis() as u64
+}
+
 fn join<T>(thread: JoinHandle<T>) -> T {
     thread.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))
 }
 
 impl Backup {
     fn run(mut self) -> Result<(), Failure> {
-        let was_encrypted = self.writer.bases().last().is_some_and(|it| !it.recipients.is_empty());
-        if was_encrypted && !self.archive.keys.encrypts() {
-            self.archive
-                .console
-                .warn("new files are not encrypted, because --recipient is missing");
-        }
-        self.metrics.current_ms.store(self.writer.restorable_until_ms, Relaxed);
+        self.metrics.current_ms.store(self.writer.restorable_until_ms.min(local_ms()), Relaxed);
         if let Some(end) = self.writer.end() {
             self.archive.console.note(&format!("continuing after {}", describe(end.latest)));
         }
@@ -129,6 +141,8 @@ impl Backup {
                     end
                 }
             };
+            // The storage has accepted a write, so its settings are right.
+            self.archive.retry_forever();
             if self.follow(end)? == FeedEnd::Stopped {
                 return Ok(());
             }
@@ -139,19 +153,26 @@ impl Backup {
 
     /// Extends the current chain until the feed ends.
     fn follow(&mut self, end: ChainEnd) -> Result<FeedEnd, Failure> {
+        self.source.on_archived(end.index);
         let (batches, reader) = feed::spawn(self.source.clone(), end, self.args.interval);
         loop {
             match batches.recv_timeout(TICK) {
-                Ok(batch) => self.append(&batch)?,
+                Ok(mut batch) => {
+                    batch.merge_queued(&batches);
+                    self.append(&batch)?;
+                }
                 Err(RecvTimeoutError::Timeout) => {}
                 Err(RecvTimeoutError::Disconnected) => break,
             }
             self.maintain_bases()?;
         }
         let ended = join(reader)?;
-        if let (FeedEnd::Gap, Some(end)) = (ended, self.writer.end()) {
+        if let Some(end) = self.writer.end().filter(|_| ended != FeedEnd::Stopped) {
             let last = describe(end.latest);
-            let text = format!("the cluster no longer has the changes after {last}");
+            let text = match ended {
+                FeedEnd::ClockWentBack => format!("the cluster's clock has gone back since {last}"),
+                _ => format!("the cluster no longer has the changes after {last}"),
+            };
             self.archive.console.warn(&format!("{text}; the archive gets a gap and a new base"));
             // If the feed never kept up, no base would otherwise become complete.
             while self.bases.running.is_some() && !self.source.is_stopping() {
@@ -168,15 +189,16 @@ impl Backup {
         if !is_idle || self.source.is_stopping() || self.writer.idle_for() >= IDLE_SEGMENT_EVERY {
             self.writer.append(&batch.changes, batch.end)?;
         }
-        self.metrics.cluster_ms.store(batch.end.until_ms, Relaxed);
+        self.source.on_archived(batch.end.index);
+        self.cluster_ms = batch.end.until_ms;
+        self.current_ms = Some(batch.current_ms).filter(|it| *it > 0).or(self.current_ms);
         self.report_progress();
         Ok(())
     }
 
     fn report_progress(&self) {
         if let Some((base, end)) = self.writer.base_of_chain().zip(self.writer.end()) {
-            let until_ms = end.until_ms.max(self.metrics.cluster_ms.load(Relaxed));
-            self.metrics.current_ms.store(until_ms, Relaxed);
+            self.current_ms.inspect(|time| self.metrics.current_ms.store(*time, Relaxed));
             self.metrics.base_ms.store(base.moment.time_ms, Relaxed);
             self.metrics.revision.store(end.latest.revision.0, Relaxed);
         }
@@ -189,8 +211,7 @@ impl Backup {
             self.commit_base(base)?;
         }
         // Files expire by the earlier of two clocks, so that one wrong clock deletes nothing.
-        let local_ms = kvstore::clock::unix_time().as_millis() as u64;
-        let now_ms = self.metrics.cluster_ms.load(Relaxed).min(local_ms);
+        let now_ms = self.cluster_ms.min(local_ms());
         if self.bases.running.is_none() && self.bases.uploaded.is_none() {
             self.writer.expire(now_ms.saturating_sub(self.args.keep.as_millis() as u64))?;
             if self.is_base_due() {
@@ -204,8 +225,9 @@ impl Backup {
     fn is_base_due(&self) -> bool {
         let is_paused = self.bases.failed.is_some_and(|(at, pause)| at.elapsed() < pause);
         let is_outdated = |base: &Base| {
-            let age_ms = self.metrics.cluster_ms.load(Relaxed).saturating_sub(base.moment.time_ms);
-            Duration::from_millis(age_ms) >= self.args.base_every
+            let age_ms = self.cluster_ms.saturating_sub(base.moment.time_ms);
+            self.args.new_base
+                || Duration::from_millis(age_ms) >= self.args.base_every
                 || self.writer.bytes_since_base() > base.bytes.max(BASE_AFTER_BYTES_MIN)
                 || base.recipients != self.archive.keys.recipient_names()
         };
@@ -229,7 +251,7 @@ impl Backup {
             None => {}
             Some(Ok(base)) => (self.bases.uploaded, self.bases.failed) = (Some(base), None),
             Some(Err(failure)) => {
-                self.archive.console.warn(&format!("a base has failed, and is retried: {failure}"));
+                self.archive.console.warn(&format!("retrying a base that has failed: {failure}"));
                 let pause = self.bases.failed.map_or(BASE_PAUSE_MIN, |(_, pause)| 2 * pause);
                 self.bases.failed = Some((Instant::now(), pause.min(BASE_PAUSE_MAX)));
             }
@@ -239,6 +261,7 @@ impl Backup {
     fn commit_base(&mut self, base: Base) -> Result<(), Failure> {
         let text = format!("wrote a base of {} at {}", size(base.bytes), describe(base.moment));
         self.writer.commit_base(base)?;
+        self.args.new_base = false;
         self.report_progress();
         self.archive.console.note(&text);
         Ok(())

@@ -6,40 +6,52 @@ use crate::backup::archive::Archive;
 use crate::backup::error::ArchiveError;
 use crate::backup::layout::{Base, BaseId, FileName, PartId, SegmentId};
 
-/// The newest base at or before `cutoff_ms`, from which every later moment can be reached. No
-/// earlier base may have a later time, because the clocks of servers differ.
-pub(super) fn oldest_needed<'a>(
-    bases: impl Iterator<Item = &'a Base>,
-    cutoff_ms: u64,
-) -> Option<BaseId> {
-    bases.take_while(|base| base.moment.time_ms <= cutoff_ms).last().map(|base| base.id)
+/// The bases from which every moment from `cutoff_ms` on can be reached, oldest first.
+pub(super) fn candidates(bases: &[Base], cutoff_ms: u64) -> impl Iterator<Item = &Base> {
+    // A clock may have gone back, so a later base can have an earlier time.
+    bases.iter().take_while(move |base| base.moment.time_ms <= cutoff_ms)
 }
 
-/// All files, including those that an interrupted deletion has left.
-pub(super) struct Files {
+/// What a deletion is based on. Making it takes long, because it reads a base.
+pub(super) struct Survey {
+    /// The newest candidate that is intact. It makes all earlier files unnecessary.
+    pub(super) oldest_needed: Option<BaseId>,
+    /// The later candidates, which are not intact.
+    pub(super) damaged: Vec<(BaseId, ArchiveError)>,
     segments: BTreeMap<SegmentId, u64>,
     parts: BTreeMap<PartId, u64>,
     bases: BTreeMap<BaseId, u64>,
 }
 
-impl Files {
-    pub(super) fn list(archive: &Archive) -> Result<Files, ArchiveError> {
-        Ok(Files { segments: archive.list()?, parts: archive.list()?, bases: archive.list()? })
+impl Survey {
+    pub(super) fn new(
+        archive: &Archive,
+        cluster_id: &str,
+        candidates: &[Base],
+    ) -> Result<Survey, ArchiveError> {
+        let (mut oldest_needed, mut damaged) = (None, Vec::new());
+        for base in candidates.iter().rev() {
+            let described = archive.read::<Base>(base.id, Some(cluster_id));
+            match described.and_then(|_| archive.check_parts((base, cluster_id), || {})) {
+                Ok(()) => {
+                    oldest_needed = Some(base.id);
+                    break;
+                }
+                Err(error) if error.is_damage() => damaged.push((base.id, error)),
+                Err(error) => return Err(error),
+            }
+        }
+        let (segments, parts, bases) = (archive.list()?, archive.list()?, archive.list()?);
+        Ok(Survey { oldest_needed, damaged, segments, parts, bases })
     }
 
-    pub(super) fn has_all_parts(&self, base: &Base) -> bool {
-        self.bases.contains_key(&base.id) && base.part_ids().all(|id| self.parts.contains_key(&id))
-    }
-
-    /// The paths of the files before the base `kept_from`, and of parts without a description.
-    /// Segments are in ascending order.
-    pub(super) fn expired(&self, kept_from: Option<BaseId>) -> Vec<String> {
-        let is_old = |id: &BaseId| Some(*id) < kept_from;
-        let is_abandoned = |id: &BaseId| Some(*id) != kept_from && !self.bases.contains_key(id);
-        let bases = self.bases.keys().filter(|id| is_old(id)).map(|id| id.path());
-        let parts = self.parts.keys().filter(|id| is_old(&id.base) || is_abandoned(&id.base));
-        let first_segment = kept_from.map(|base| base.segment);
+    /// The paths of the files that the bases `kept` do not need. Segments are in ascending order.
+    pub(super) fn expired(&self, kept: &[BaseId]) -> Vec<String> {
+        let is_unneeded = |id: &BaseId| kept.binary_search(id).is_err();
+        let bases = self.bases.keys().filter(|id| is_unneeded(id)).map(|id| id.path());
+        let parts = self.parts.keys().filter(|id| is_unneeded(&id.base)).map(|id| id.path());
+        let first_segment = kept.first().map(|base| base.segment);
         let segments = self.segments.keys().filter(|id| Some(**id) < first_segment);
-        bases.chain(parts.map(|id| id.path())).chain(segments.map(|id| id.path())).collect()
+        bases.chain(parts).chain(segments.map(|id| id.path())).collect()
     }
 }

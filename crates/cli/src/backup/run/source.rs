@@ -1,8 +1,8 @@
 //! The cluster, as the threads of a backup use it.
 
 use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
@@ -10,7 +10,7 @@ use kvstore::client::{Redirect, SnapshotStream};
 use kvstore::wire::Consistency;
 use kvstore::wire::feed::FeedPage;
 use kvstore::wire::snapshot::ExportFormat;
-use kvstore::{Cluster, Error};
+use kvstore::{Cluster, Error, ErrorKind};
 use tokio::runtime::Handle;
 
 use crate::context::CommandContext;
@@ -22,6 +22,9 @@ const RETRY_PAUSE: Duration = Duration::from_millis(200);
 
 /// A failure that persists is reported again after this time.
 const WARN_EVERY: Duration = Duration::from_mins(1);
+
+/// A gap is recorded only after a server that may have the entries was awaited for this long.
+const MISSING_SERVER_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// A page after this index is empty, and only describes the cluster.
 const NO_ENTRIES: u64 = u64::MAX;
@@ -36,12 +39,19 @@ pub(super) struct Source {
     cluster_id: [u8; 16],
     console: Console,
     is_stopping: Arc<AtomicBool>,
+    /// The last entry in the archive.
+    archived: Arc<AtomicU64>,
 }
 
 impl Source {
     pub(super) async fn connect(context: CommandContext) -> Result<Source, Failure> {
         let cluster = context.client().cluster();
-        let cluster_id = cluster.feed(NO_ENTRIES).await?.cluster_id;
+        // The exit code of a refusal tells a service manager that a restart is useless.
+        let page = cluster.feed(NO_ENTRIES, NO_ENTRIES).await.map_err(|error| match error.kind() {
+            ErrorKind::Refused => Failure::from(error).with_exit(Exit::Unreachable),
+            _ => error.into(),
+        });
+        let cluster_id = page?.cluster_id;
         let servers = context.servers().chunks(1).map(|server| {
             context.another_client(server, Redirect::Never).map(|client| client.cluster())
         });
@@ -52,11 +62,16 @@ impl Source {
             cluster_id,
             console: (&context).into(),
             is_stopping: Arc::default(),
+            archived: Arc::default(),
         })
     }
 
     pub(super) fn cluster_id(&self) -> String {
         hex(&self.cluster_id)
+    }
+
+    pub(super) fn on_archived(&self, index: u64) {
+        self.archived.store(index, Relaxed);
     }
 
     pub(super) fn stop(&self) {
@@ -73,14 +88,28 @@ impl Source {
 
     /// Reads the entries after an index, from any server whose log still has them.
     pub(super) fn page(&self, after: u64) -> Result<FeedPage, Failure> {
-        let page = self.block_on(self.cluster.feed(after)).map_err(failure)?;
+        let read = |from: &Cluster| self.block_on(from.feed(after, self.archived.load(Relaxed)));
+        let page = read(&self.cluster).map_err(failure)?;
         self.check_cluster(Some(page.cluster_id))?;
         if page.after_term.is_some() || page.present.index < after {
             return Ok(page);
         }
-        let mut pages = self.servers.iter().filter_map(|it| self.block_on(it.feed(after)).ok());
-        let found = pages.find(|it| it.cluster_id == self.cluster_id && it.after_term.is_some());
-        Ok(found.unwrap_or(page))
+        let deadline = Instant::now() + MISSING_SERVER_TIMEOUT;
+        loop {
+            let mut have_all_responded = true;
+            for server in self.servers.iter() {
+                match read(server) {
+                    Ok(it) if it.cluster_id == self.cluster_id && it.after_term.is_some() => {
+                        return Ok(it);
+                    }
+                    other => have_all_responded &= other.is_ok(),
+                }
+            }
+            if have_all_responded || Instant::now() >= deadline {
+                return Ok(page);
+            }
+            sleep(RETRY_PAUSE);
+        }
     }
 
     /// The time on the clock of a server.
@@ -113,7 +142,7 @@ impl Source {
                 Err(failure) if is_final(&failure) => return Err(failure),
                 Err(_) if self.is_stopping() => return Ok(None),
                 Err(failure) if warned_at.is_none_or(|at| at.elapsed() >= WARN_EVERY) => {
-                    self.console.warn(&format!("cannot read the cluster, and retrying: {failure}"));
+                    self.console.warn(&format!("retrying to read from the cluster: {failure}"));
                     warned_at = Some(Instant::now());
                 }
                 Err(_) => {}

@@ -12,7 +12,8 @@ use std::time::{Duration, Instant};
 use kvstore::wire::feed::Changes;
 use serde::Serialize;
 
-use super::retention::{self, Files};
+use super::join;
+use super::retention::{self, Survey};
 use crate::backup::archive::Archive;
 use crate::backup::catalog::{Catalog, Range};
 use crate::backup::error::ArchiveError;
@@ -36,6 +37,7 @@ pub(in crate::backup) struct Writer {
     bytes_before_base: u64,
     /// The oldest base that the last deletion wanted to keep; `None` if a deletion is due.
     cleaned_for: Option<Option<BaseId>>,
+    surveying: Option<JoinHandle<Result<Survey, ArchiveError>>>,
     deleting: Option<JoinHandle<()>>,
     /// Until when the archive could be restored when it was opened, or 0.
     pub(super) restorable_until_ms: u64,
@@ -60,8 +62,8 @@ impl Writer {
     pub(in crate::backup) fn open(
         archive: Arc<Archive>,
         cluster_id: String,
+        catalog: Option<Catalog>,
     ) -> Result<Writer, Failure> {
-        let catalog = Catalog::read(&archive)?;
         if let Some(other) = catalog.as_ref().filter(|it| it.cluster_id != cluster_id) {
             let text = format!("{} is the archive of another cluster", archive.location(""));
             return Err(Failure::new(Exit::Refused, text)
@@ -80,6 +82,7 @@ impl Writer {
             has_checked_storage: false,
             bytes_before_base: 0,
             cleaned_for: None,
+            surveying: None,
             deleting: None,
             restorable_until_ms: 0,
         };
@@ -111,10 +114,6 @@ impl Writer {
         self.head.as_ref().filter(|(_, head)| !head.is_last).map(|(_, head)| head.end)
     }
 
-    pub(super) fn bases(&self) -> &[Base] {
-        &self.bases
-    }
-
     /// The newest base, if the current chain continues it.
     pub(super) fn base_of_chain(&self) -> Option<&Base> {
         let (id, _) = self.head.as_ref()?;
@@ -137,10 +136,9 @@ impl Writer {
         if before.is_some_and(|head| is_later(head.end)) {
             return Err(diverged());
         }
-        let (after, kept_from) = (end.index, before.and_then(|head| head.kept_from));
+        let (after, kept) = (end.index, before.map_or(Vec::new(), |head| head.kept.clone()));
         let id = self.head.as_ref().map_or(SegmentId::FIRST, |(id, _)| id.next_chain());
-        let segment =
-            Segment { after, end, base: None, kept_from, bytes_since_base: 0, is_last: false };
+        let segment = Segment { after, end, base: None, kept, bytes_since_base: 0, is_last: false };
         self.write(id, segment, &[])
     }
 
@@ -156,7 +154,7 @@ impl Writer {
         let body = if changes.entries.is_empty() { Default::default() } else { changes.to_bytes() };
         self.write_next(&body, |segment| {
             segment.end = end;
-            segment.bytes_since_base += body.len() as u64;
+            segment.bytes_since_base = segment.bytes_since_base.saturating_add(body.len() as u64);
         })
     }
 
@@ -175,7 +173,8 @@ impl Writer {
         let covered = self.bytes_before_base;
         self.write_empty(|segment| {
             segment.base = Some(base.clone());
-            segment.kept_from.get_or_insert(base.id);
+            segment.kept.push(base.id);
+            segment.kept.sort();
             segment.bytes_since_base = segment.bytes_since_base.saturating_sub(covered);
         })?;
         self.describe(&base)?;
@@ -188,24 +187,39 @@ impl Writer {
         self.archive.try_create(&base.id.path(), &file).map(drop)
     }
 
-    /// Starts to delete what no moment from `cutoff_ms` on needs. No base may be in progress.
+    /// Takes the next step to delete what no moment from `cutoff_ms` on needs. No base may be in
+    /// progress.
     pub(in crate::backup) fn expire(&mut self, cutoff_ms: u64) -> Result<(), Failure> {
-        let wanted = retention::oldest_needed(self.bases.iter(), cutoff_ms);
-        if self.cleaned_for == Some(wanted) || self.is_deleting() {
-            return Ok(());
+        if let Some(finished) = self.surveying.take_if(|thread| thread.is_finished()) {
+            return self.delete(join(finished)?);
         }
-        self.cleaned_for = Some(wanted);
-        // The listing precedes the segment, so it has no file of a writer that takes over later.
-        let files = Files::list(&self.archive)?;
-        let complete = self.bases.iter().filter(|base| files.has_all_parts(base));
-        let kept_before = self.head.as_ref().and_then(|(_, head)| head.kept_from);
-        let kept_from = retention::oldest_needed(complete, cutoff_ms).max(kept_before);
-        let expired = files.expired(kept_from);
+        let wanted = retention::candidates(&self.bases, cutoff_ms).last().map(|base| base.id);
+        if self.cleaned_for != Some(wanted) && !self.is_cleaning() {
+            self.cleaned_for = Some(wanted);
+            let oldest = self.head.as_ref().and_then(|(_, head)| head.kept.first());
+            let candidates = retention::candidates(&self.bases, cutoff_ms);
+            let later = Vec::from_iter(candidates.filter(|it| Some(&it.id) > oldest).cloned());
+            let (archive, cluster_id) = (Arc::clone(&self.archive), self.cluster_id.clone());
+            self.surveying =
+                Some(thread::spawn(move || Survey::new(&archive, &cluster_id, &later)));
+        }
+        Ok(())
+    }
+
+    fn delete(&mut self, survey: Survey) -> Result<(), Failure> {
+        for (id, problem) in &survey.damaged {
+            self.archive.console.warn(&format!("{problem}; an older base is kept in its place"));
+            self.bases.retain(|base| base.id != *id);
+        }
+        let mut kept = self.head.as_ref().map_or(Vec::new(), |(_, head)| head.kept.clone());
+        kept.retain(|id| Some(*id) >= survey.oldest_needed);
+        let expired = survey.expired(&kept);
         if expired.is_empty() {
             return Ok(());
         }
-        self.write_empty(|segment| segment.kept_from = kept_from)?;
-        self.bases.retain(|base| Some(base.id) >= kept_from);
+        // The survey precedes this segment, so it has no file of a writer that takes over later.
+        self.write_empty(|segment| segment.kept = kept)?;
+        self.bases.retain(|base| Some(base.id) >= survey.oldest_needed);
         let archive = Arc::clone(&self.archive);
         self.deleting = Some(thread::spawn(move || {
             let removed = expired.iter().try_for_each(|path| archive.remove(path));
@@ -214,8 +228,9 @@ impl Writer {
         Ok(())
     }
 
-    pub(in crate::backup) fn is_deleting(&self) -> bool {
-        self.deleting.as_ref().is_some_and(|thread| !thread.is_finished())
+    pub(in crate::backup) fn is_cleaning(&self) -> bool {
+        self.surveying.is_some()
+            || self.deleting.as_ref().is_some_and(|thread| !thread.is_finished())
     }
 
     fn write_empty(&mut self, change: impl FnOnce(&mut Segment)) -> Result<(), Failure> {
@@ -244,6 +259,13 @@ impl Writer {
         {
             self.archive.remove(&id.path())?;
             return Err(ArchiveError::Conflict(self.archive.location(&previous.path())).into());
+        }
+        if self.head.is_none() && self.archive.list::<SegmentId>()?.len() > 1 {
+            // Another writer may have just continued this segment.
+            if !self.archive.exists(id.next())? {
+                self.archive.remove(&id.path())?;
+            }
+            return Err(ArchiveError::Conflict(self.archive.location(&id.path())).into());
         }
         if !std::mem::replace(&mut self.has_checked_storage, true)
             && self.archive.try_create(&id.path(), &file)? == Created::New

@@ -1,4 +1,4 @@
-//! The keys for S3. They come from variables or from a named file, and never from a metadata service.
+//! The keys for S3. They come from variables or a named file, never from a metadata service.
 
 use std::path::{Path, PathBuf};
 

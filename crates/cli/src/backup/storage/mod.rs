@@ -68,7 +68,10 @@ impl Destination {
         let is_scheme = |it: &str| it.chars().all(|it| it.is_ascii_alphanumeric());
         let url = text.to_str().and_then(|it| it.split_once("://")).filter(|it| is_scheme(it.0));
         let Some((scheme, rest)) = url else {
-            return match text.is_empty() || text == "-" {
+            return match text.is_empty()
+                || text == "-"
+                || text.as_encoded_bytes().starts_with(b"s3:")
+            {
                 true => Err("expected a directory, or s3://BUCKET/PREFIX".to_owned()),
                 false => Ok(Destination::Directory(text.into())),
             };
@@ -93,9 +96,11 @@ impl Destination {
 
 pub(super) fn open(destination: &Destination, args: &S3Args) -> Result<Box<dyn Storage>, Failure> {
     Ok(match destination {
-        Destination::Directory(_) if args.s3_endpoint.is_some() => {
-            return Err(Failure::usage("--s3-endpoint was given, but DEST is a local directory")
-                .hint("write DEST as s3://BUCKET/PREFIX"));
+        Destination::Directory(_) if args.is_given() => {
+            return Err(Failure::usage(
+                "an option for S3 was given, but DEST is a local directory",
+            )
+            .hint("write DEST as s3://BUCKET/PREFIX"));
         }
         Destination::Directory(path) => Box::new(Directory(path.clone())),
         Destination::S3(bucket, prefix) => Box::new(s3::Bucket::new(bucket, prefix, args)?),
@@ -112,7 +117,9 @@ mod tests {
         assert_eq!(parse("a/b://c"), Ok(Destination::Directory("a/b://c".into())));
         assert_eq!(parse("s3://b"), Ok(Destination::S3("b".into(), String::new())));
         assert_eq!(parse("S3://b//x y/z/"), Ok(Destination::S3("b".into(), "x y/z/".into())));
-        for invalid in ["", "-", "gs://b", "https://host/b", "s3://", "s3://a@b/c", "s3://b/../c"] {
+        for invalid in
+            ["", "-", "s3:/b", "gs://b", "https://host/b", "s3://", "s3://a@b/c", "s3://b/../c"]
+        {
             assert!(parse(invalid).is_err(), "{invalid}");
         }
     }

@@ -51,13 +51,7 @@ impl Bucket {
         let endpoint = (args.s3_endpoint.clone())
             .or_else(|| variable("AWS_ENDPOINT_URL_S3"))
             .or_else(|| variable("AWS_ENDPOINT_URL"));
-        let amazon = format!("s3.{region}.amazonaws.com");
-        let (scheme, host, root) = match endpoint {
-            Some(endpoint) => parse_endpoint(&endpoint, name)?,
-            // Amazon's certificate does not match a bucket with a dot in the host name.
-            None if name.contains('.') => ("https".to_owned(), amazon, format!("/{name}/")),
-            None => ("https".to_owned(), format!("{name}.{amazon}"), "/".to_owned()),
-        };
+        let (scheme, host, root) = locate(endpoint.as_deref(), name, &region)?;
         let credentials = CredentialSource::find(args.s3_credentials.as_deref())?;
         let roots = if scheme == "https" { trusted()? } else { RootCerts::new_with_certs(&[]) };
         let tls = TlsConfig::builder()
@@ -98,7 +92,7 @@ impl Bucket {
             "PUT" => request.body(body).map(|it| self.agent.run(it)),
             _ => request.body(()).map(|it| self.agent.run(it)),
         };
-        let failed = |error: &dyn std::error::Error| transient(format!("{}: {error}", self.host));
+        let failed = |error: &dyn std::error::Error| self.connection_failed(&error.to_string());
         let response = sent.map_err(|it| failed(&it))?.map_err(|it| failed(&it))?;
         let (head, body) = response.into_parts();
         let (mut reader, mut content) = (body.into_reader().take(FILE_BYTES_MAX), Vec::new());
@@ -106,12 +100,28 @@ impl Bucket {
         if head.status.is_success() {
             return Ok((head.status, content));
         }
-        let error = ErrorResponse::parse(head.status, &content);
+        let mut error = ErrorResponse::parse(head.status, &content);
+        if (self.scheme.as_str(), head.status.as_u16(), error.code.as_str()) == ("http", 400, "") {
+            error.message = "if the endpoint uses TLS, write https://".to_owned();
+        }
         if Some(head.status) == expected && error.code != "NoSuchBucket" {
             return Ok((head.status, content));
         }
         let region = head.headers.get("x-amz-bucket-region").and_then(|it| it.to_str().ok());
         Err(error.explain(region.filter(|region| *region != self.region)))
+    }
+
+    fn connection_failed(&self, cause: &str) -> StorageError {
+        let proxy = self.agent.config().proxy().map(|it| it.host());
+        let advice = match proxy {
+            _ if cause.contains("UnknownIssuer") => "; name its CA with AWS_CA_BUNDLE".to_owned(),
+            _ if cause.contains("InvalidContentType") => {
+                "; it has no TLS, so use http://".to_owned()
+            }
+            Some(proxy) => format!("; unless NO_PROXY lists it, the proxy {proxy} is used"),
+            None => String::new(),
+        };
+        transient(format!("{}: {cause}{advice}", self.host))
     }
 
     fn send_for(
@@ -144,7 +154,7 @@ impl Storage for Bucket {
             self.send("GET", ("", &(token.unwrap_or_default() + &query)), &[], None)?;
         let text = String::from_utf8_lossy(&content);
         let document = Document::parse(&text).ok();
-        let invalid = || transient(format!("{} did not return a list of S3", self.host));
+        let invalid = || transient(format!("{} returned an invalid list of objects", self.host));
         let root = (document.as_ref().map(Document::root_element))
             .filter(|root| root.tag_name().name() == "ListBucketResult")
             .ok_or_else(invalid)?;
@@ -213,7 +223,18 @@ impl ErrorResponse {
 }
 
 /// Returns the scheme, the host and the path of the bucket.
-fn parse_endpoint(endpoint: &str, bucket: &str) -> Result<(String, String, String), Failure> {
+fn locate(
+    endpoint: Option<&str>,
+    bucket: &str,
+    region: &str,
+) -> Result<(String, String, String), Failure> {
+    let amazon = format!("s3.{region}.amazonaws.com");
+    let endpoint = match endpoint {
+        Some(endpoint) => endpoint,
+        // Amazon's certificate does not match a bucket with a dot in the host name.
+        None if bucket.contains('.') => &format!("https://{amazon}"),
+        None => return Ok(("https".to_owned(), format!("{bucket}.{amazon}"), "/".to_owned())),
+    };
     let uri = endpoint.parse::<Uri>().ok().filter(|uri| uri.query().is_none());
     let parts = uri.as_ref().and_then(|uri| {
         let scheme = uri.scheme_str().filter(|it| matches!(*it, "http" | "https"))?;
@@ -240,5 +261,24 @@ fn trusted() -> Result<RootCerts, Failure> {
     match certificates.is_empty() {
         true => Err(failed(format!("{} contains no certificate", path.display()))),
         false => Ok(RootCerts::new_with_certs(&certificates)),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_bucket_is_in_the_host_name_only_at_amazon() {
+        let locate = |endpoint, name| {
+            let (scheme, host, root) = locate(endpoint, name, "eu-west-1").ok()?;
+            Some(format!("{scheme}://{host}{root}"))
+        };
+        assert_eq!(locate(None, "b").unwrap(), "https://b.s3.eu-west-1.amazonaws.com/");
+        assert_eq!(locate(None, "a.b").unwrap(), "https://s3.eu-west-1.amazonaws.com/a.b/");
+        assert_eq!(locate(Some("http://h:9000/s3/"), "b").unwrap(), "http://h:9000/s3/b/");
+        for invalid in ["h:9000", "ftp://h", "http://user:secret@h", "http://h?x"] {
+            assert_eq!(locate(Some(invalid), "b"), None, "{invalid}");
+        }
     }
 }

@@ -1,5 +1,7 @@
 //! Signs a request for S3 with AWS Signature Version 4.
 
+use base64::Engine;
+use base64::prelude::BASE64_STANDARD;
 use jiff::Timestamp;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use ring::{digest, hmac};
@@ -36,7 +38,11 @@ pub(super) fn sign(
     now: Timestamp,
 ) -> Vec<(&'static str, String)> {
     let (date, time) = (now.strftime("%Y%m%d").to_string(), now.strftime("%Y%m%dT%H%M%SZ"));
-    let body = sha256(body);
+    let hash = digest::digest(&digest::SHA256, body);
+    let body = hex(hash.as_ref());
+    // A bucket with Object Lock requires a checksum in addition to the signature.
+    headers
+        .extend((method == "PUT").then(|| ("x-amz-checksum-sha256", BASE64_STANDARD.encode(hash))));
     headers.extend([("x-amz-content-sha256", body.clone()), ("x-amz-date", time.to_string())]);
     headers.extend(credentials.session_token.clone().map(|it| ("x-amz-security-token", it)));
     headers.sort();

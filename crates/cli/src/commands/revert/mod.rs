@@ -15,7 +15,7 @@ use crate::args::RevertArgs;
 use crate::context::{CommandContext, ask, can_ask};
 use crate::exit::Exit;
 use crate::failure::Failure;
-use crate::output::{Answer, json_key, visible};
+use crate::output::{Answer, Format, json_key, visible};
 
 const WRITES_IN_FLIGHT: usize = 64;
 
@@ -31,24 +31,29 @@ pub(super) async fn run(context: &CommandContext, args: RevertArgs) -> Result<()
         true => failure,
         false => Failure::new(Exit::Unexpected, "cannot print the list; nothing was changed"),
     };
+    let mut changes = Vec::new();
     for step in plan.steps()? {
-        context.answer(&step?).map_err(unprinted)?;
+        match context.format() {
+            Format::Json => changes.push(step?.json()),
+            _ => context.answer(&step?).map_err(unprinted)?,
+        }
     }
-    let planned = Summary { revision, counts: plan.counts, conflicts: 0, is_done: false };
+    let planned = Summary { revision, counts: plan.counts, conflicts: 0, is_done: false, changes };
     if is_dry_run || planned.writes() == 0 {
         return context.answer(&planned);
     }
     if !context.assumes_yes() {
-        if !can_ask() {
+        if !can_ask() || context.format() == Format::Json {
             context.answer(&planned)?;
             return Err(Failure::usage("confirmation is required; nothing was changed")
-                .hint("add --yes to apply these changes"));
+                .hint(format!("to apply these changes, use --rev {revision} --yes")));
         }
         let question =
             format!("Revert {} to revision {revision}?", keys_in_words(planned.writes()));
         ask(&question, "nothing was changed").await?;
     }
-    let done = apply(context, &mut plan, revision).await?;
+    let done = Summary { counts: [0; 4], is_done: true, ..planned };
+    let done = apply(context, &mut plan, done).await?;
     context.confirm(&done)?;
     match done.conflicts {
         0 => Ok(()),
@@ -56,16 +61,16 @@ pub(super) async fn run(context: &CommandContext, args: RevertArgs) -> Result<()
             Exit::ConditionFailed,
             format!("did not revert {} that changed after the preview", keys_in_words(count)),
         )
-        .hint("run the command again to see what remains")),
+        .hint(format!("to see what remains, run the command again with --rev {revision}"))),
     }
 }
 
 async fn apply(
     context: &CommandContext,
     plan: &mut Spool,
-    revision: Revision,
+    mut done: Summary,
 ) -> Result<Summary, Failure> {
-    let mut done = Summary { revision, counts: [0; 4], conflicts: 0, is_done: true };
+    let revision = done.revision;
     let writes = stream::iter(plan.steps()?).map(async |step| {
         let step = step?;
         let result = write(context.client(), &step).await;
@@ -95,7 +100,9 @@ async fn apply(
             Err(error) => {
                 return Err(Failure::from(error)
                     .detail(format!("at least {} reverted", keys_in_words(done.writes())))
-                    .hint("run the command again to revert the rest"));
+                    .hint(format!(
+                        "to revert the rest, run the command again with --rev {revision}"
+                    )));
             }
         }
         done.counts.get_mut(action as usize).into_iter().for_each(|count| *count += 1);
@@ -147,6 +154,8 @@ struct Summary {
     counts: [u64; 4],
     conflicts: u64,
     is_done: bool,
+    /// The steps, if they are printed as a part of one JSON document.
+    changes: Vec<Value>,
 }
 
 impl Summary {
@@ -171,8 +180,16 @@ impl Answer for Summary {
     }
 
     fn json(&self) -> Value {
+        let mut document = self.json_lines().pop().unwrap_or_default();
+        if let Some(fields) = document.as_object_mut() {
+            fields.insert("changes".to_owned(), self.changes.clone().into());
+        }
+        document
+    }
+
+    fn json_lines(&self) -> Vec<Value> {
         let [created, changed, deleted, skipped] = self.counts;
-        json!({
+        vec![json!({
             "revision": self.revision.0,
             "applied": self.is_done,
             "created": created,
@@ -180,6 +197,6 @@ impl Answer for Summary {
             "deleted": deleted,
             "skipped": skipped,
             "conflicts": self.conflicts,
-        })
+        })]
     }
 }

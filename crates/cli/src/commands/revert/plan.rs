@@ -15,7 +15,7 @@ use crate::context::CommandContext;
 use crate::exit::Exit;
 use crate::failure::Failure;
 use crate::requests::Selection;
-use crate::snapshot::Console;
+use crate::snapshot::{Console, hex};
 
 fn creation(key: Bytes, value: Bytes, lease: Option<LeaseId>) -> Step {
     Step { action: Action::Create, key, value, lease, seen: Revision(0) }
@@ -28,6 +28,9 @@ pub(super) async fn earlier_keys(
 ) -> Result<(Spool, Revision), Failure> {
     let mut spool = Spool::new()?;
     let Some(archive) = from else {
+        if s3.is_given() || !keys.identity.is_empty() {
+            return Err(Failure::usage("the options for an archive need --from DEST"));
+        }
         let revision = rev.unwrap_or_default();
         let stream = context.client().list(&prefix).at_revision(revision).stream().await;
         let mut stream = stream.map_err(|error| match error.kind() {
@@ -41,11 +44,17 @@ pub(super) async fn earlier_keys(
     };
     let target = rev.map(Target::Revision).or(time.map(Target::Time)).unwrap_or(Target::Latest);
     let console = Console::from(context);
+    // Only root can learn the ID in this way.
+    let page = context.client().cluster().feed(u64::MAX, u64::MAX).await.ok();
     let failed = |text: String| Failure::new(Exit::Unexpected, text);
     let read = spawn_blocking(move || {
         let scratch = std::env::temp_dir();
-        let (replay, moment) = restore((&archive, &s3), &keys, target, (&scratch, &console))?;
+        let (replay, moment, cluster_id) =
+            restore((&archive, &s3), &keys, target, (&scratch, &console))?;
         console.note(&format!("read {} from the archive", time::describe(moment)));
+        if page.is_some_and(|page| hex(&page.cluster_id) != cluster_id) {
+            console.warn("the archive belongs to another cluster, or to this one before a restore");
+        }
         let view = replay.store().view();
         let scanned = view.scan_records(&KeyRange::prefix(prefix), Order::Ascending);
         for record in scanned.filter_map(|it| it.record) {

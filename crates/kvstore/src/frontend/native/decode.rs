@@ -91,14 +91,8 @@ pub(super) fn decode(
             Write::split_body(&frame.body).map_err(|error| undecodable(&error))?;
         return write(timeout_ms, route, command);
     }
-    let speaks = |version| client_level >= level_of_version(version);
-    match frame.kind {
-        Kind::READ_TXN if speaks(PROTOCOL_VERSION_READ_TXN) => return read_txn(frame),
-        Kind::CERTIFICATES if speaks(PROTOCOL_VERSION_TLS) => return certificates(frame),
-        Kind::DETAILS if speaks(PROTOCOL_VERSION_DETAILS) => return details(frame),
-        Kind::EXPORT if speaks(PROTOCOL_VERSION_LARGE) => return export(frame),
-        Kind::FEED if speaks(PROTOCOL_VERSION_LARGE) => return feed(frame),
-        _ => {}
+    if let Some(decode) = later_decoder(frame.kind, client_level) {
+        return decode(frame);
     }
     let request = Request::decode(frame).map_err(|error| undecodable(&error))?;
     let timeout_ms = request.timeout_ms();
@@ -139,6 +133,22 @@ pub(super) fn decode(
     Ok(Decoded { operation, query, route, timeout_ms })
 }
 
+type Decoder = fn(&Frame) -> Result<Decoded, ServiceError>;
+
+/// The decoder of a request that is not a [`Request`], if the client's protocol version has it.
+#[inline]
+fn later_decoder(kind: Kind, client_level: FeatureLevel) -> Option<Decoder> {
+    let (version, decoder): (_, Decoder) = match kind {
+        Kind::READ_TXN => (PROTOCOL_VERSION_READ_TXN, read_txn),
+        Kind::CERTIFICATES => (PROTOCOL_VERSION_TLS, certificates),
+        Kind::DETAILS => (PROTOCOL_VERSION_DETAILS, details),
+        Kind::EXPORT => (PROTOCOL_VERSION_LARGE, export),
+        Kind::FEED => (PROTOCOL_VERSION_LARGE, feed),
+        _ => return None,
+    };
+    (client_level >= level_of_version(version)).then_some(decoder)
+}
+
 fn certificates(frame: &Frame) -> Result<Decoded, ServiceError> {
     let Certificates { timeout_ms } =
         Certificates::decode_body(&frame.body).map_err(|error| undecodable(&error))?;
@@ -159,9 +169,9 @@ fn export(frame: &Frame) -> Result<Decoded, ServiceError> {
 }
 
 fn feed(frame: &Frame) -> Result<Decoded, ServiceError> {
-    let FeedRequest { timeout_ms, after } =
+    let FeedRequest { timeout_ms, after, durable } =
         FeedRequest::decode_body(&frame.body).map_err(|error| undecodable(&error))?;
-    Ok(inspection(Inspection::Feed { after }, timeout_ms))
+    Ok(inspection(Inspection::Feed { after, durable }, timeout_ms))
 }
 
 fn inspection(inspection: Inspection, timeout_ms: u32) -> Decoded {

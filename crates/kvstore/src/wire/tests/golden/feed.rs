@@ -9,7 +9,7 @@ use crate::wire::snapshot::{ExportFormat, ExportRequest, SnapshotRequest};
 use crate::wire::{Consistency, Route};
 
 pub(super) fn add(golden: &mut Golden) {
-    let request = FeedRequest { timeout_ms: 1000, after: 300 };
+    let request = FeedRequest { timeout_ms: 1000, after: 300, durable: 5 };
     let bytes = encoded(1, &request);
     golden.add_frame("feed/request", &bytes, &request, |it| FeedRequest::decode_body(&it.body));
 
