@@ -85,6 +85,7 @@ func (c *capacity) section() *section {
 	add("fill", "fill", c.measureFill)
 	add("idle", "idle", c.measureIdle)
 	add("list", "cold list", c.measureList)
+	add("du", "kvctl du", c.measureUsage)
 	add("backup", "backup", c.measureBackup)
 	add("restart", "restart", c.measureRestart)
 	if *capacityServers >= 3 {

@@ -26,7 +26,7 @@ Compares three kvctl servers with three etcd servers, and prints Markdown tables
 about 35 minutes and needs an idle machine with 16 GiB of memory, 25 GB of disk space and strace.
 Exits with code 1 if a measurement or a request failed.
 
-The rows of the section capacity fill kvctl alone with a large store. They run only if --only
+The sections capacity and archive fill kvctl alone with a large store. They run only if --only
 selects them, and the options that start with --capacity apply only to them.
 
 Options:
@@ -72,7 +72,7 @@ func run() error {
 	}
 	sections := plan(sizes)
 	if *only != "" || *list {
-		sections = append(sections, large.section())
+		sections = append(sections, large.section(), large.archiveSection())
 	}
 	sections, err = selectRows(sections, *only)
 	if err != nil {

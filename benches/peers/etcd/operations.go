@@ -111,11 +111,15 @@ func (count *byteCounter) Write(data []byte) (int, error) {
 	return len(data), nil
 }
 
+func (s *servers) kvctlCommand(arguments ...string) *exec.Cmd {
+	options := []string{"--config", s.cluster.ConfigFile(), "--timeout=1h"}
+	return exec.Command(s.binary, append(options, arguments...)...)
+}
+
 // command runs kvctl as a client of the cluster.
 func (s *servers) command(stdout io.Writer, arguments ...string) error {
 	var stderr bytes.Buffer
-	options := []string{"--config", s.cluster.ConfigFile(), "--timeout=1h"}
-	command := exec.Command(s.binary, append(options, arguments...)...)
+	command := s.kvctlCommand(arguments...)
 	command.Stdout, command.Stderr = stdout, &stderr
 	p, err := process.Start(command)
 	if err != nil {
@@ -126,6 +130,10 @@ func (s *servers) command(stdout io.Writer, arguments ...string) error {
 		return fmt.Errorf("kvctl %v: %v: %s", arguments, state, bytes.TrimSpace(stderr.Bytes()))
 	}
 	return nil
+}
+
+func (c *capacity) measureUsage(s *servers) (figures, error) {
+	return c.during(s, func() error { return s.command(io.Discard, "du") })
 }
 
 func (c *capacity) measureBackup(s *servers) (figures, error) {

@@ -238,7 +238,7 @@ def tables(results: Results) -> str:
         blocks += [f"### {section['title']}", paragraph(section["notes"])]
         blocks += [wide_table(results, rows, figures) for figures in WIDE.get(name, ())]
         blocks += [long_table(results, rows, LONG.get(name, ()))]
-        blocks += [capacity_table(results, rows)] * (name == "capacity")
+        blocks += [capacity_table(results, rows)] * (name in ("capacity", "archive"))
         blocks += [baseline_table(results, rows), window_table(results, rows)]
         blocks += ["\n".join(paragraph(remark, "  ") for remark in remarks(results, rows))]
     return "\n\n".join(filter(None, blocks))
