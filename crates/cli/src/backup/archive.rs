@@ -171,8 +171,9 @@ impl Archive {
         (name, cluster_id): (impl FileName, &str),
         content: &impl Serialize,
         body: &[u8],
-    ) -> Result<Vec<u8>, ArchiveError> {
-        envelope::encode((&name.path(), cluster_id), content, body, &self.keys)
+        file: &mut Vec<u8>,
+    ) -> Result<(), ArchiveError> {
+        envelope::encode((&name.path(), cluster_id), content, body, &self.keys, file)
             .map_err(|error| ArchiveError::Storage(self.location(&name.path()), error.to_string()))
     }
 

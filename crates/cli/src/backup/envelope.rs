@@ -7,9 +7,12 @@
 //! The header is JSON, and is never encrypted. The body is compressed with zstd, and then possibly
 //! encrypted with age.
 
+use std::io::{self, Cursor, Seek, SeekFrom};
+
 use ring::digest::{SHA256, SHA256_OUTPUT_LEN, digest};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
+use zstd::bulk::Compressor;
 
 use super::error::ArchiveError;
 use super::keys::Keys;
@@ -49,27 +52,31 @@ pub(super) struct Envelope<T> {
     body: Vec<u8>,
 }
 
+/// Replaces the content of `file`. A new buffer for each file would cost a third of the CPU time.
 pub(super) fn encode(
     (path, cluster_id): (&str, &str),
     content: &impl Serialize,
     body: &[u8],
     keys: &Keys,
-) -> std::io::Result<Vec<u8>> {
+    file: &mut Vec<u8>,
+) -> io::Result<()> {
     let (path, cluster_id, body_bytes) = (path.to_owned(), cluster_id.to_owned(), body.len());
     let is_encrypted = keys.encrypts() && !body.is_empty();
     let header = Header { format: FORMAT, path, cluster_id, is_encrypted, body_bytes, content };
     let header = serde_json::to_vec(&header)?;
-    let mut file = [MAGIC.as_slice(), &(header.len() as u32).to_le_bytes(), &header].concat();
-    if !body.is_empty() {
-        let compressed = zstd::bulk::compress(body, COMPRESSION_LEVEL)?;
-        match is_encrypted {
-            true => keys.encrypt(&compressed, &mut file)?,
-            false => file.extend(compressed),
-        }
+    file.clear();
+    file.extend([MAGIC.as_slice(), &(header.len() as u32).to_le_bytes(), &header].concat());
+    if is_encrypted {
+        keys.encrypt(&zstd::bulk::compress(body, COMPRESSION_LEVEL)?, file)?;
+    } else if !body.is_empty() {
+        file.reserve(zstd::zstd_safe::compress_bound(body.len()) + SHA256_OUTPUT_LEN);
+        let mut end = Cursor::new(&mut *file);
+        end.seek(SeekFrom::End(0))?;
+        Compressor::new(COMPRESSION_LEVEL)?.compress_to_buffer(body, &mut end)?;
     }
-    let checksum = digest(&SHA256, &file);
+    let checksum = digest(&SHA256, file);
     file.extend(checksum.as_ref());
-    Ok(file)
+    Ok(())
 }
 
 impl<T: DeserializeOwned> Envelope<T> {

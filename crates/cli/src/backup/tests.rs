@@ -225,7 +225,9 @@ impl Process {
             recipients: Vec::new(),
         };
         for (id, part) in base.part_ids().zip(state.chunks(state.len().div_ceil(2))) {
-            self.archive.create(id, &self.archive.encode((id, "c"), &(), part)?)?;
+            let mut file = Vec::new();
+            self.archive.encode((id, "c"), &(), part, &mut file)?;
+            self.archive.create(id, &file)?;
         }
         self.uploaded = Some(base);
         Ok(())

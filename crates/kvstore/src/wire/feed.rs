@@ -81,15 +81,12 @@ impl FeedEntry {
 }
 
 impl Changes {
-    /// Encodes them as a page does.
-    #[must_use]
-    pub fn to_bytes(&self) -> BytesMut {
-        let mut out = BytesMut::new();
-        codec::append(&mut out, self);
-        out
+    /// Appends them in the encoding of a page.
+    pub fn encode(&self, out: &mut BytesMut) {
+        codec::append(out, self);
     }
 
-    /// Decodes the result of [`to_bytes`](Self::to_bytes).
+    /// Decodes the result of [`encode`](Self::encode).
     ///
     /// # Errors
     /// The bytes are malformed.

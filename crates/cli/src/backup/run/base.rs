@@ -59,12 +59,14 @@ impl Download {
             bytes: 0,
             recipients: archive.keys.recipient_names(),
         };
-        let (cluster_id, mut part) = (source.cluster_id(), self.first.to_vec());
+        let (cluster_id, mut part, mut file) =
+            (source.cluster_id(), self.first.to_vec(), Vec::new());
         loop {
             let chunk = source.block_on(self.stream.next())?;
             if part.len() >= PART_BYTES || chunk.is_none() {
                 let id = PartId { base: base.id, number: base.parts };
-                archive.create(id, &archive.encode((id, &cluster_id), &(), &part)?)?;
+                archive.encode((id, &cluster_id), &(), &part, &mut file)?;
+                archive.create(id, &file)?;
                 (base.parts, base.bytes) = (base.parts + 1, base.bytes + part.len() as u64);
                 part.clear();
             }

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
+use bytes::BytesMut;
 use kvstore::wire::feed::Changes;
 use serde::Serialize;
 
@@ -32,6 +33,9 @@ pub(in crate::backup) struct Writer {
     /// The complete bases that are kept, oldest first.
     bases: Vec<Base>,
     written_at: Instant,
+    /// The buffers of the last segment, which are kept for their capacity.
+    body: BytesMut,
+    file: Vec<u8>,
     has_checked_storage: bool,
     /// The value of `bytes_since_base` when the current attempt at a base began.
     bytes_before_base: u64,
@@ -79,6 +83,8 @@ impl Writer {
             head: None,
             bases: Vec::new(),
             written_at: Instant::now(),
+            body: BytesMut::new(),
+            file: Vec::new(),
             has_checked_storage: false,
             bytes_before_base: 0,
             cleaned_for: None,
@@ -151,11 +157,17 @@ impl Writer {
         changes: &Changes,
         end: ChainEnd,
     ) -> Result<(), Failure> {
-        let body = if changes.entries.is_empty() { Default::default() } else { changes.to_bytes() };
+        let mut body = std::mem::take(&mut self.body);
+        body.clear();
+        if !changes.entries.is_empty() {
+            changes.encode(&mut body);
+        }
         self.write_next(&body, |segment| {
             segment.end = end;
             segment.bytes_since_base = segment.bytes_since_base.saturating_add(body.len() as u64);
-        })
+        })?;
+        self.body = body;
+        Ok(())
     }
 
     pub(in crate::backup) fn append_empty(&mut self) -> Result<(), Failure> {
@@ -183,7 +195,8 @@ impl Writer {
     }
 
     fn describe(&self, base: &Base) -> Result<(), ArchiveError> {
-        let file = self.archive.encode((base.id, &self.cluster_id), base, &[])?;
+        let mut file = Vec::new();
+        self.archive.encode((base.id, &self.cluster_id), base, &[], &mut file)?;
         self.archive.try_create(&base.id.path(), &file).map(drop)
     }
 
@@ -250,8 +263,8 @@ impl Writer {
 
     fn write(&mut self, id: SegmentId, segment: Segment, body: &[u8]) -> Result<(), Failure> {
         let header = Tagged { writer: self.tag, segment: &segment };
-        let file = self.archive.encode((id, &self.cluster_id), &header, body)?;
-        self.archive.create(id, &file)?;
+        self.archive.encode((id, &self.cluster_id), &header, body, &mut self.file)?;
+        self.archive.create(id, &self.file)?;
         // After a long pause, the name may be free because another writer's segment has expired.
         // Segments are deleted in order, so the previous one is then missing too.
         if let Some((previous, _)) = self.head
@@ -268,7 +281,7 @@ impl Writer {
             return Err(ArchiveError::Conflict(self.archive.location(&id.path())).into());
         }
         if !std::mem::replace(&mut self.has_checked_storage, true)
-            && self.archive.try_create(&id.path(), &file)? == Created::New
+            && self.archive.try_create(&id.path(), &self.file)? == Created::New
         {
             return Err(Failure::usage("the storage ignores conditional writes (If-None-Match)")
                 .detail("without them, two backups could corrupt the archive")
