@@ -18,7 +18,8 @@ const PAGE_OBJECTS: usize = 7;
 pub(super) enum Fault {
     #[default]
     None,
-    /// Of each 11 requests, one gets 500, one gets 503, and one loses its response.
+    /// Of each 11 requests, one gets 500, one gets 503, and one loses its response. With MinIO,
+    /// which gets many more requests, it is of each 101.
     Flaky,
     Down,
     IgnoresConditions,
@@ -121,7 +122,8 @@ fn serve(
     let mut state = state.lock().unwrap();
     state.requests += 1;
     state.further_pages += u64::from(request.head.contains("continuation-token"));
-    let turn = (state.fault == Fault::Flaky).then_some(state.requests % 11);
+    let period = if upstream.is_some() { 101 } else { 11 };
+    let turn = (state.fault == Fault::Flaky).then_some(state.requests % period);
     let response = match (turn, upstream) {
         _ if state.fault == Fault::Down => return Ok(()),
         (Some(0), _) => response(500, b"<Error><Code>InternalError</Code></Error>"),

@@ -1,5 +1,6 @@
 //! Reads and writes the files of an archive, and retries while its storage is unavailable.
 
+use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::io::{self, Cursor, Read};
 use std::sync::Arc;
@@ -178,7 +179,12 @@ impl Archive {
     }
 
     pub(super) fn try_create(&self, path: &str, file: &[u8]) -> Result<Created, ArchiveError> {
-        self.request(path, |it| it.create(path, file))
+        let is_retry = Cell::new(false);
+        // A server may refuse a large file that exists by closing the connection.
+        self.request(path, |storage| match is_retry.replace(true) && storage.exists(path)? {
+            true => Ok(Created::Exists),
+            false => storage.create(path, file),
+        })
     }
 
     /// Creates a file. If it exists with the same bytes, an earlier attempt has succeeded.
