@@ -150,11 +150,11 @@ fn a_deleted_value_stays_on_disk_until_later_writes_or_a_restore_replace_the_fil
     cluster.sh("kvctl set password hunter2").expect_code(0);
     write(&cluster, (0..80).map(|_| "filler".to_owned()));
     cluster.server("s1").events().wait_for_event("snapshot", LIMIT);
+    // The next snapshot can replace this one at any time after the compaction.
+    assert!(eventually("a complete search", LIMIT, || has_secret("s1/snapshots")));
     cluster.sh("kvctl del password").expect_code(0);
     compact_after(&cluster, "kvctl set other 1");
-    for place in ["s1/log", "s1/snapshots"] {
-        assert!(eventually("a complete search", LIMIT, || has_secret(place)), "{place}");
-    }
+    assert!(eventually("a complete search", LIMIT, || has_secret("s1/log")));
 
     cluster.sh("kvctl snapshot save backup").expect_code(0);
     cluster.sh("kvctl snapshot restore backup --data copy --id s1 --force").expect_code(0);
