@@ -15,8 +15,11 @@ use verify::runbook::{Site, sections};
 use crate::http_cluster::PROGRAM as KVCTL;
 use writer::while_writing;
 
-/// Sections with numbered steps, which have no commands to extract, and the suites that cover them.
-const COVERED_ELSEWHERE: [(&str, &str); 4] = [
+/// Sections whose steps cannot be run as they are written, and the suites that cover them.
+const COVERED_ELSEWHERE: [(&str, &str); 7] = [
+    ("Back up continuously", "tests/servers/backup/archive.rs"),
+    ("Extract a moment", "tests/servers/backup/archive.rs"),
+    ("Undo a mistake", "tests/servers/backup/revert.rs"),
     ("Change a member's address", "tests/servers/moved.rs"),
     ("Data mismatch", "tests/servers/mismatch.rs"),
     ("Downgrade", "tests/servers/backup/export_import.rs"),
@@ -30,10 +33,13 @@ fn every_procedure_has_a_test() {
         let title = &section.title;
         let is_run =
             ["follow", "blocks"].iter().any(|it| tests.contains(&format!("{it}({title:?})")));
-        assert!(is_run || section.blocks.is_empty(), "no test follows `{title}`");
+        let (skipped, runnable): (Vec<_>, Vec<_>) =
+            section.blocks.iter().partition(|block| block.marker.starts_with("not run: "));
+        assert!(is_run || runnable.is_empty(), "no test follows `{title}`");
         let suite = COVERED_ELSEWHERE.iter().find(|(covered, _)| covered == title);
         let is_covered = suite.is_some_and(|(_, path)| repository().join(path).exists());
-        assert!(is_covered || !section.has_numbered_steps, "no suite covers `{title}`");
+        let needs_suite = section.has_numbered_steps || !is_run && !skipped.is_empty();
+        assert!(is_covered || !needs_suite, "no suite covers `{title}`");
     }
 }
 

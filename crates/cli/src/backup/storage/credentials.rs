@@ -41,7 +41,9 @@ impl Credentials {
         }));
         Credentials::from_settings(|name| {
             let found = settings.iter().rfind(|(key, _)| key.trim().eq_ignore_ascii_case(name));
-            found.map(|(_, value)| value.trim().to_owned()).filter(|it| !it.is_empty())
+            // No key contains a space or a quote, so a further word is a comment.
+            let word = found?.1.split_whitespace().next()?.trim_matches(['"', '\'']);
+            (!word.is_empty()).then(|| word.to_owned())
         })
     }
 }
@@ -87,7 +89,7 @@ mod tests {
     fn a_profile_is_read_from_a_credentials_file() {
         let text = "# keys\r\n[default]\r\naws_access_key_id = a\r\naws_secret_access_key=b=\r\n\
                     \r\n[other] ; comment\r\nAWS_ACCESS_KEY_ID=c\r\naws_secret_access_key=d\r\n\
-                    aws_session_token = e\r\n";
+                    aws_session_token = \"e\" # comment\r\n";
         let read = |profile| {
             Credentials::from_text(text, profile).map(|it| (it.key_id, it.secret, it.session_token))
         };

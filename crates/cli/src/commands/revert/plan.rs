@@ -17,6 +17,8 @@ use crate::failure::Failure;
 use crate::requests::Selection;
 use crate::snapshot::{Console, hex};
 
+const OTHER_CLUSTER: &str = "the archive belongs to another cluster, or to one before a restore";
+
 fn creation(key: Bytes, value: Bytes, lease: Option<LeaseId>) -> Step {
     Step { action: Action::Create, key, value, lease, seen: Revision(0) }
 }
@@ -53,7 +55,7 @@ pub(super) async fn earlier_keys(
             restore((&archive, &s3), &keys, target, (&scratch, &console))?;
         console.note(&format!("read {} from the archive", time::describe(moment)));
         if page.is_some_and(|page| hex(&page.cluster_id) != cluster_id) {
-            console.warn("the archive belongs to another cluster, or to this one before a restore");
+            console.warn(OTHER_CLUSTER);
         }
         let view = replay.store().view();
         let scanned = view.scan_records(&KeyRange::prefix(prefix), Order::Ascending);
