@@ -52,7 +52,7 @@ pub(super) struct Envelope<T> {
     body: Vec<u8>,
 }
 
-/// Replaces the content of `file`. A new buffer for each file would cost a third of the CPU time.
+/// Replaces the content of `file`, so that callers can reuse its memory.
 pub(super) fn encode(
     (path, cluster_id): (&str, &str),
     content: &impl Serialize,
