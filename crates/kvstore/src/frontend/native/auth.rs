@@ -3,13 +3,11 @@
 
 use std::rc::Rc;
 
-use tokio::task::spawn_local;
-
 use super::connection::ClientConnection;
 use super::errors::undecodable;
 use super::state::{Native, wait_for};
 use crate::frontend::handle::Handle;
-use crate::service::{Caller, ErrorKind, REQUEST_OVERHEAD_BYTES, ServiceError};
+use crate::service::{Caller, ErrorKind, ServiceError};
 use crate::wire::auth::{AuthCall, AuthResponse, Login};
 use crate::wire::frame::{Frame, Kind, Message};
 
@@ -33,27 +31,15 @@ impl Native {
             client.set_caller(Caller::INVALID);
         }
         let request = decode(frame)?;
-        let memory = self.budget.reserve(REQUEST_OVERHEAD_BYTES + frame.body.len() as u64)?;
-        // The response may be large, and is built whether or not the client reads.
-        client.begin_report();
-        let (handle, clients) = (self.handle.clone(), Rc::clone(&self.clients));
-        let (caller, client, id) =
-            (client.caller().clone(), Rc::downgrade(client), frame.request_id);
-        spawn_local(async move {
-            let result = serve(&handle, caller, request).await;
-            drop(memory);
-            let Some(client) = &client.upgrade() else { return };
-            client.end_report();
-            match result {
-                Ok((response, caller)) => {
-                    caller.into_iter().for_each(|caller| client.set_caller(caller));
-                    clients.respond(client, id, &response);
-                }
-                Err(error) => clients.fail(client, id, &error),
+        let (handle, caller) = (self.handle.clone(), client.caller().clone());
+        let connection = Rc::downgrade(client);
+        self.serve_in_task(client, frame, async move {
+            let (response, caller) = serve(&handle, caller, request).await?;
+            if let (Some(caller), Some(client)) = (caller, connection.upgrade()) {
+                client.set_caller(caller);
             }
-            clients.flush();
-        });
-        Ok(())
+            Ok(response)
+        })
     }
 }
 

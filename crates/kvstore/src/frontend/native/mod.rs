@@ -17,6 +17,7 @@ mod respond;
 mod scan;
 mod snapshot;
 mod state;
+mod task;
 mod usage;
 mod watch;
 
