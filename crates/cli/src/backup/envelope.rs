@@ -21,6 +21,13 @@ const MAGIC: &[u8; 8] = b"KVCTLARC";
 const FORMAT: u32 = 1;
 const COMPRESSION_LEVEL: i32 = 1;
 
+/// At this level, zstd looks for almost no repetitions and only copies the data.
+const COPY_LEVEL: i32 = -(1 << 16);
+
+/// These parts of a body decide whether it is compressed.
+const SAMPLES: usize = 4;
+const SAMPLE_BYTES: usize = 64 << 10;
+
 /// The limit of a body before compression.
 const BODY_BYTES_MAX: usize = 32 << 20;
 
@@ -66,17 +73,33 @@ pub(super) fn encode(
     let header = serde_json::to_vec(&header)?;
     file.clear();
     file.extend([MAGIC.as_slice(), &(header.len() as u32).to_le_bytes(), &header].concat());
+    let level = compression_level(body)?;
     if is_encrypted {
-        keys.encrypt(&zstd::bulk::compress(body, COMPRESSION_LEVEL)?, file)?;
+        keys.encrypt(&zstd::bulk::compress(body, level)?, file)?;
     } else if !body.is_empty() {
         file.reserve(zstd::zstd_safe::compress_bound(body.len()) + SHA256_OUTPUT_LEN);
         let mut end = Cursor::new(&mut *file);
         end.seek(SeekFrom::End(0))?;
-        Compressor::new(COMPRESSION_LEVEL)?.compress_to_buffer(body, &mut end)?;
+        Compressor::new(level)?.compress_to_buffer(body, &mut end)?;
     }
     let checksum = digest(&SHA256, file);
     file.extend(checksum.as_ref());
     Ok(())
+}
+
+/// A large body is only copied if no sample shrinks by a sixteenth, as with encrypted values.
+fn compression_level(body: &[u8]) -> io::Result<i32> {
+    if body.len() < 4 * SAMPLES * SAMPLE_BYTES {
+        return Ok(COMPRESSION_LEVEL);
+    }
+    let mut compressor = Compressor::new(COMPRESSION_LEVEL)?;
+    for part in body.chunks_exact(body.len() / SAMPLES) {
+        let sample = part.get(..SAMPLE_BYTES).unwrap_or(part);
+        if compressor.compress(sample)?.len() < SAMPLE_BYTES - SAMPLE_BYTES / 16 {
+            return Ok(COMPRESSION_LEVEL);
+        }
+    }
+    Ok(COPY_LEVEL)
 }
 
 impl<T: DeserializeOwned> Envelope<T> {
@@ -133,5 +156,27 @@ impl<T> Envelope<T> {
         let decrypted = decrypted.transpose()?;
         let compressed = decrypted.as_deref().unwrap_or(&self.body);
         zstd::bulk::decompress(compressed, self.header.body_bytes).map_err(|it| self.damaged(it))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_body_is_compressed_if_any_part_of_it_shrinks() {
+        let mut random = vec![0; 4 << 20];
+        getrandom::fill(&mut random).unwrap();
+        let mixed = [&random[..2 << 20], &vec![7; 2 << 20]].concat();
+        for (body, level, bytes_max) in
+            [(random, COPY_LEVEL, (4 << 20) + 1024), (mixed, COMPRESSION_LEVEL, (2 << 20) + 1024)]
+        {
+            assert_eq!(compression_level(&body).unwrap(), level);
+            let (keys, mut file) = (Keys::default(), Vec::new());
+            encode(("path", "cluster"), &(), &body, &keys, &mut file).unwrap();
+            assert!(file.len() < bytes_max, "{}", file.len());
+            let decoded = Envelope::<()>::decode(&file, "path", String::new()).unwrap();
+            assert!(decoded.body(&keys).unwrap() == body);
+        }
     }
 }

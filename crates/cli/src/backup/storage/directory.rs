@@ -67,7 +67,7 @@ impl Storage for Directory {
     }
 
     fn create(&self, path: &str, content: &[u8]) -> Result<Created, StorageError> {
-        match StagedFile::new(&self.0.join(path), content, 0o600)?.create() {
+        match StagedFile::new(&self.0.join(path), content, 0o600)?.uncached().create() {
             Ok(()) => Ok(Created::New),
             Err(error) if error.kind() == ErrorKind::AlreadyExists => Ok(Created::Exists),
             Err(error) => Err(error.into()),
