@@ -60,6 +60,12 @@ pub trait Disk: Send + Sync + fmt::Debug {
         self.remove(name)
     }
 
+    /// Announces a read of a file, so that the medium can serve several reads at the same time. It
+    /// does not wait for the data, and an implementation may ignore it.
+    fn read_ahead(&self, name: &str, offset: u64, bytes: u64) {
+        let _ = (name, offset, bytes);
+    }
+
     /// Makes all changes of names durable: fsync of the directory.
     fn sync(&self) -> io::Result<()>;
 

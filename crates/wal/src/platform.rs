@@ -16,6 +16,22 @@ pub(crate) fn drop_cache(_: &fs::File) -> io::Result<()> {
     Ok(())
 }
 
+/// Starts to read a part of a file into the page cache.
+#[cfg(target_os = "linux")]
+pub(crate) fn read_ahead(parent: &fs::File, name: &str, offset: u64, bytes: u64) -> io::Result<()> {
+    use rustix::fs::{Advice, Mode, OFlags, fadvise, openat};
+
+    let Some(bytes) = std::num::NonZero::new(bytes) else { return Ok(()) };
+    let file = openat(parent, name, OFlags::RDONLY | OFlags::CLOEXEC, Mode::empty())?;
+    Ok(fadvise(file, offset, Some(bytes), Advice::WillNeed)?)
+}
+
+/// Each read then waits for the disk on its own.
+#[cfg(not(target_os = "linux"))]
+pub(crate) fn read_ahead(_: &fs::File, _: &str, _: u64, _: u64) -> io::Result<()> {
+    Ok(())
+}
+
 /// Opens a file again with `O_DIRECT`, if its file system reports that it writes single sectors.
 /// A successful `open` is no evidence: btrfs, for example, passes such writes to the page cache.
 #[cfg(target_os = "linux")]

@@ -186,6 +186,11 @@ impl Disk for RealDisk {
         Ok(())
     }
 
+    fn read_ahead(&self, name: &str, offset: u64, bytes: u64) {
+        // The read itself reports any error.
+        let _ = platform::read_ahead(&self.directory, name, offset, bytes);
+    }
+
     fn sync(&self) -> io::Result<()> {
         self.directory.sync_all()
     }

@@ -146,6 +146,12 @@ impl Record {
         Ok(Cow::Owned(Record(Form::Inline(value.load().map_err(LoadError::of)?))))
     }
 
+    /// Announces a [`load`](Self::load), so that the disk can serve several at the same time.
+    #[inline]
+    pub(crate) fn read_ahead(&self) {
+        self.stored().inspect(|value| value.read_ahead());
+    }
+
     /// Like [`load`](Self::load), for a read that is likely to be repeated.
     pub(super) fn load_and_cache(&self) -> Result<Record, LoadError> {
         let Some(value) = self.stored() else { return Ok(self.clone()) };

@@ -20,6 +20,9 @@ use super::{EntryRef, KeyVersion, Record};
 /// evicts nothing.
 const CACHED_RESULT_BYTES_MAX: u64 = 64 << 10;
 
+/// A result announces this many reads to the disk before it waits for the first.
+const READS_AHEAD_MAX: usize = 32;
+
 /// A stored value cannot be read. It is never reported as missing or empty instead.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("cannot read a stored value: {0}")]
@@ -178,9 +181,12 @@ impl<T> Unloaded<T> {
         let may_cache =
             self.wanted.next_position <= 1 || self.stored_bytes() <= CACHED_RESULT_BYTES_MAX;
         let mut records = std::mem::take(&mut self.wanted.records);
-        for (_, record) in &mut records {
-            *record =
-                if may_cache { record.load_and_cache()? } else { record.load()?.into_owned() };
+        for portion in records.chunks_mut(READS_AHEAD_MAX) {
+            portion.iter().skip(1).for_each(|(_, record)| record.read_ahead());
+            for (_, record) in portion {
+                *record =
+                    if may_cache { record.load_and_cache()? } else { record.load()?.into_owned() };
+            }
         }
         self.selected.set_values(records);
         Ok(())

@@ -110,6 +110,15 @@ impl StoredValue {
         read.map(|()| piece)
     }
 
+    /// Lets the disk start to read the value, so that the loads of several values overlap.
+    pub(crate) fn read_ahead(&self) {
+        let place = match &*locked(&self.state) {
+            State { piece: None, place: Some(place), .. } => place.clone(),
+            State { .. } => return,
+        };
+        place.file.attachment().read_ahead(place.offset.into(), place.bytes.into());
+    }
+
     /// Like [`load`](Self::load). The cache admits a value at its second such read, so that values
     /// which are read only once displace none.
     pub(crate) fn load_and_cache(self: &Arc<Self>) -> io::Result<Arc<[u8]>> {

@@ -374,6 +374,11 @@ impl Attachment {
         read_exact_at(self.0.directory.disk.open(&self.0.name)?.as_ref(), buffer, offset)
     }
 
+    /// Announces a [read](Self::read_at), without waiting for it.
+    pub fn read_ahead(&self, offset: u64, bytes: u64) {
+        self.0.directory.disk.read_ahead(&self.0.name, offset, bytes);
+    }
+
     /// Reads all of the file from the medium.
     ///
     /// # Errors

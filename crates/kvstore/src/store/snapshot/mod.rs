@@ -321,6 +321,9 @@ impl<E, S: FnMut(&[u8]) -> Result<(), E>> RecordWriter<S> {
                 return Ok(());
             }
             history.prefetch_versions(portion.clone());
+            if values.0.is_none() {
+                portion.iter().for_each(|newest| newest.read_ahead());
+            }
             for newest in portion {
                 let loaded = self.refer_or_load(newest, values)?;
                 on_newest(&loaded)?;
