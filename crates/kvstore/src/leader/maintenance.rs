@@ -12,6 +12,7 @@ use raft::replica::{Completion, Token};
 
 use crate::config::{Compaction, HistoryConfig};
 use crate::leader::burst_allowance::BurstAllowance;
+use crate::leader::disk_shortage::{DiskShortage, DiskState};
 use crate::leader::lease_timers::LeaseTimers;
 use crate::leader::oldest_revision::OldestRevision;
 use crate::leader::quota::Quota;
@@ -72,10 +73,7 @@ pub struct Maintenance {
     marked_minute: Option<u32>,
     /// The latest compaction that the quota has caused, until the server has taken it.
     quota_compaction: Option<Revision>,
-    /// How many keys the store had when a compaction was last considered.
-    keys_seen: u64,
-    /// Keys were deleted on a nearly full disk, and the history still holds them.
-    must_free_deletes: bool,
+    disk_shortage: DiskShortage,
     /// When the store was at which revision, oldest first.
     samples: VecDeque<(Duration, Revision)>,
     /// The store was at this revision longer ago than the age limit.
@@ -262,12 +260,13 @@ impl Maintenance {
     fn compaction(&mut self, state: &LeaderState<'_>) -> Option<Action> {
         let HistorySize { compacted, bytes, unfreed, .. } = state.store.history_size()?;
         let current = state.store.revision();
-        // On a full disk deletes must make the next snapshot smaller, so the history is dropped.
-        let keys = state.store.size().keys;
-        let has_deleted = keys < std::mem::replace(&mut self.keys_seen, keys);
-        self.must_free_deletes =
-            state.node.is_nearly_full() && bytes > 0 && (self.must_free_deletes || has_deleted);
-        let needs_space = state.node.lacks_space() || self.must_free_deletes;
+        let disk = DiskState {
+            lacks_space: state.node.lacks_space(),
+            is_nearly_full: state.node.is_nearly_full(),
+            keys: state.store.size().keys,
+            history_bytes: bytes,
+        };
+        let needs_space = self.disk_shortage.needs_space(disk, state.now, self.heartbeat);
         if !needs_space
             && let Some(target) = self.quota().and_then(|quota| quota.history_target(state.store))
         {
