@@ -86,7 +86,11 @@ func run(system cluster.System) error {
 	}
 	summary.Printf("%s: %v, %v", system, time.Since(start).Round(time.Second), totals)
 	summary.Printf("faults: %v", injected)
-	for _, name := range []string{compactions, oldReads, notifications, snapshots, transfers} {
+	required := []string{compactions, oldReads, notifications, snapshots, transfers}
+	if system != cluster.Etcd {
+		required = append(required, fileReads)
+	}
+	for _, name := range required {
 		if totals[name] == 0 && *only == "" {
 			return fmt.Errorf("the run is invalid, because it had no %s", name)
 		}

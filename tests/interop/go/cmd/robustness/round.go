@@ -3,7 +3,10 @@ package main
 import (
 	"errors"
 	"fmt"
+	"io"
 	"math/rand/v2"
+	"net/http"
+	"strings"
 	"time"
 
 	"go.etcd.io/etcd/tests/v3/robustness/traffic"
@@ -20,6 +23,7 @@ const (
 	notifications = "progress notifications"
 	snapshots     = "snapshots"
 	transfers     = "snapshot transfers"
+	fileReads     = "reads from value files"
 )
 
 type profile struct {
@@ -39,6 +43,7 @@ type round struct {
 	profile   profile
 	ioThreads uint64
 	timeout   time.Duration
+	cache     string
 	faults    []faults.Fault
 	random    *rand.Rand
 }
@@ -48,6 +53,8 @@ func newRound(system cluster.System, number uint64, chosen []faults.Fault, rando
 	r := round{profile: profiles[number%3], ioThreads: number % 2 * 2, faults: chosen, random: random}
 	// etcd's tests use the short timeout. Only the long one lets a server retry after an election.
 	r.timeout = []time.Duration{200 * time.Millisecond, 3 * time.Second}[random.IntN(2)]
+	// The traffic has so few keys that only a server without a cache reads files often.
+	r.cache = []string{"0KiB", "1MiB"}[random.IntN(2)]
 	r.options = cluster.Options{
 		System:           system,
 		TLS:              []cluster.TLSMode{cluster.Plaintext, cluster.MutualTLS}[number/2%2],
@@ -56,10 +63,11 @@ func newRound(system cluster.System, number uint64, chosen []faults.Fault, rando
 		ProgressInterval: 100 * time.Millisecond,
 		// The logs are so short that a member needs a snapshot after a brief absence.
 		KvctlConfig: map[string][]string{
-			"node":   {fmt.Sprint("io_threads = ", r.ioThreads)},
-			"raft":   {`snapshot_every = "128KiB"`},
-			"wal":    {`segment = "256KiB"`},
-			"limits": {`request = "32KiB"`, `value = "16KiB"`, `key = "1KiB"`},
+			"node": {fmt.Sprint("io_threads = ", r.ioThreads)},
+			"raft": {`snapshot_every = "128KiB"`},
+			"wal":  {`segment = "256KiB"`},
+			"limits": {`request = "32KiB"`, `value = "16KiB"`, `key = "1KiB"`,
+				fmt.Sprintf("cache = %q", r.cache)},
 		},
 		EtcdFlags: []string{"--snapshot-count=100", "--snapshot-catchup-entries=100",
 			"--peer-skip-client-san-verification"},
@@ -68,8 +76,9 @@ func newRound(system cluster.System, number uint64, chosen []faults.Fault, rando
 }
 
 func (r round) String() string {
-	return fmt.Sprintf("%s traffic, %d I/O threads, TLS %t, auth %t, timeout %v",
-		r.profile.name, r.ioThreads, r.options.TLS != cluster.Plaintext, r.options.Auth, r.timeout)
+	return fmt.Sprintf("%s traffic, %d I/O threads, TLS %t, auth %t, timeout %v, cache %s",
+		r.profile.name, r.ioThreads, r.options.TLS != cluster.Plaintext, r.options.Auth, r.timeout,
+		r.cache)
 }
 
 func (r round) run(totals counts) error {
@@ -83,6 +92,7 @@ func (r round) run(totals counts) error {
 			Cluster: c, Links: links, Disks: disks, Random: r.random,
 		})
 		for i := range c.Size() {
+			totals[fileReads] += countFileReads(c, i)
 			c.Kill(i)
 			written, received := faults.Snapshots(c, i)
 			totals[snapshots] += written
@@ -96,6 +106,21 @@ func (r round) run(totals counts) error {
 		}
 		return recorded.count(totals)
 	})
+}
+
+// countFileReads returns the reads since the member's last start, or 0 if it does not report any.
+func countFileReads(c *cluster.Cluster, member int) (reads int) {
+	transport := &http.Transport{TLSClientConfig: c.ClientTLS(), DisableKeepAlives: true}
+	client := http.Client{Transport: transport, Timeout: waitLimit}
+	response, err := client.Get(c.URLs()[member] + "/metrics")
+	if err != nil {
+		return 0
+	}
+	defer response.Body.Close()
+	text, _ := io.ReadAll(response.Body)
+	_, value, _ := strings.Cut(string(text), "\nkvctl_value_file_reads_total ")
+	_, _ = fmt.Sscan(value, &reads)
+	return reads
 }
 
 // record also returns the history if there is an error.

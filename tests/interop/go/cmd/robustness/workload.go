@@ -46,7 +46,9 @@ func newWorkload(c *cluster.Cluster, hasAuth bool) *workload {
 }
 
 func (w *workload) connect(endpoints []string) (*clientv3.Client, error) {
-	config := clientv3.Config{Endpoints: endpoints, TLS: w.cluster.ClientTLS(), DialTimeout: waitLimit}
+	config := clientv3.Config{
+		Endpoints: endpoints, TLS: w.cluster.ClientTLS(), DialTimeout: waitLimit, DialOptions: padding,
+	}
 	if w.hasAuth {
 		config.Username, config.Password = "root", cluster.RootPassword
 	}

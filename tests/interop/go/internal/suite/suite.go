@@ -56,6 +56,6 @@ func Connect(config clientv3.Config) (*clientv3.Client, error) {
 	reconnect.Backoff.BaseDelay = 100 * time.Millisecond
 	reconnect.Backoff.MaxDelay = 300 * time.Millisecond
 	config.Logger = zap.NewNop()
-	config.DialOptions = []grpc.DialOption{grpc.WithConnectParams(reconnect)}
+	config.DialOptions = append(config.DialOptions, grpc.WithConnectParams(reconnect))
 	return clientv3.New(config)
 }
