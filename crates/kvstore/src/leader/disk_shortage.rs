@@ -1,53 +1,83 @@
 //! Decides when a leader discards the history to free disk space.
 //!
-//! That affects all members and cannot be undone, while the other disks may have space. The leader
-//! therefore waits long enough to transfer its leadership, which it does at its first refusal.
+//! That affects all members and cannot be undone, so a brief shortage must not cause it. A leader
+//! that refuses a write for lack of space transfers its leadership within that time.
 
 use std::time::Duration;
 
-/// The wait, in heartbeat intervals. By default it is twice the longest election timeout.
-const WAIT_HEARTBEATS: u32 = 40;
+use raft::node::Node;
 
-/// What a leader sees before a turn.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct DiskState {
+use crate::store::Store;
+
+/// A shortage must last this long. It ends when the disk has had space for as long.
+const WAIT: Duration = Duration::from_secs(2);
+
+/// What a server sees before a turn.
+#[derive(Clone, Copy, Debug, Default)]
+struct DiskState {
     /// It has refused a proposal that still does not fit.
-    pub(super) lacks_space: bool,
-    pub(super) is_nearly_full: bool,
-    pub(super) keys: u64,
-    pub(super) history_bytes: u64,
+    lacks_space: bool,
+    is_nearly_full: bool,
+    /// The space for log entries that delete, and the part of it that others cannot use.
+    free_bytes: u64,
+    reserved_bytes: u64,
+    keys: u64,
+    has_history: bool,
 }
 
-/// What a leader remembers of its disk, for one term.
+/// What a server remembers of its disk. Followers track it too, because leadership changes often
+/// while all disks are full.
 #[derive(Debug, Default)]
 pub(super) struct DiskShortage {
     keys_seen: u64,
+    period: Option<Period>,
+    needs_space: bool,
+}
+
+#[derive(Clone, Copy, Debug, Default)]
+struct Period {
+    began: Duration,
+    last_seen: Duration,
+    reserved_bytes_max: u64,
     /// Keys were deleted on a nearly full disk, and the history still holds them.
     must_free_deletes: bool,
-    /// When the shortage began, and when it was last seen. A brief pause does not end it.
-    period: Option<(Duration, Duration)>,
 }
 
 impl DiskShortage {
-    /// Whether the history must be discarded, so that deletes make the next snapshot smaller.
-    pub(super) fn needs_space(
-        &mut self,
-        disk: DiskState,
-        now: Duration,
-        heartbeat: Duration,
-    ) -> bool {
-        let has_deleted = disk.keys < std::mem::replace(&mut self.keys_seen, disk.keys);
-        self.must_free_deletes = disk.is_nearly_full
-            && disk.history_bytes > 0
-            && (self.must_free_deletes || has_deleted);
-        if !disk.lacks_space && !disk.is_nearly_full {
-            return false;
+    /// Call this before each turn.
+    pub(super) fn observe(&mut self, node: &Node, store: &Store, now: Duration) {
+        let (lacks_space, is_nearly_full) = (node.lacks_space(), node.is_nearly_full());
+        let keys = store.size().keys;
+        let mut disk = DiskState { lacks_space, is_nearly_full, keys, ..DiskState::default() };
+        if lacks_space || is_nearly_full {
+            disk.free_bytes = node.free_bytes_for_deletes();
+            disk.reserved_bytes = disk.free_bytes.saturating_sub(node.free_bytes());
+            disk.has_history = store.history_size().is_some_and(|size| size.bytes > 0);
         }
-        let wait = heartbeat.saturating_mul(WAIT_HEARTBEATS);
-        let ongoing = self.period.filter(|(_, last)| now.saturating_sub(*last) <= wait);
-        let since = ongoing.map_or(now, |(since, _)| since);
-        self.period = Some((since, now));
-        (disk.lacks_space || self.must_free_deletes) && now.saturating_sub(since) >= wait
+        self.update(disk, now);
+    }
+
+    /// Whether the history must be discarded, so that deletes make the next snapshot smaller.
+    pub(super) fn needs_space(&self) -> bool {
+        self.needs_space
+    }
+
+    fn update(&mut self, disk: DiskState, now: Duration) {
+        let has_deleted = disk.keys < std::mem::replace(&mut self.keys_seen, disk.keys);
+        self.period.take_if(|period| now.saturating_sub(period.last_seen) > WAIT);
+        self.needs_space = false;
+        if !disk.lacks_space && !disk.is_nearly_full {
+            return;
+        }
+        let period = self.period.get_or_insert(Period { began: now, ..Period::default() });
+        period.last_seen = now;
+        period.reserved_bytes_max = period.reserved_bytes_max.max(disk.reserved_bytes);
+        period.must_free_deletes =
+            disk.has_history && (period.must_free_deletes || disk.is_nearly_full && has_deleted);
+        // Deletes must not use up the space that the compaction itself needs.
+        let is_urgent = disk.free_bytes < period.reserved_bytes_max / 2;
+        self.needs_space = (disk.lacks_space || period.must_free_deletes)
+            && (is_urgent || now.saturating_sub(period.began) >= WAIT);
     }
 }
 
@@ -56,25 +86,33 @@ mod tests {
     use super::*;
 
     /// The seconds at which the history is discarded. Each letter is the disk during one second:
-    /// `.` has space, `n` is nearly full, `d` is that with a delete, and `f` is full.
+    /// `.` has space, `n` is nearly full, `f` is full, `d` is nearly full with a delete, and `D`
+    /// has deletes that take most of the reserve.
     fn discards(seconds: &str) -> Vec<u64> {
         let (mut shortage, mut keys) = (DiskShortage::default(), 100);
         let is_discarded = |(second, letter): (u64, char)| {
-            keys -= u64::from(letter == 'd');
-            let (lacks_space, is_nearly_full) = (letter == 'f', letter != '.');
-            let disk = DiskState { lacks_space, is_nearly_full, keys, history_bytes: 1 };
-            let (now, heartbeat) = (Duration::from_secs(second), Duration::from_millis(50));
-            shortage.needs_space(disk, now, heartbeat).then_some(second)
+            keys -= u64::from(letter.eq_ignore_ascii_case(&'d'));
+            let free_bytes = if letter == 'D' { 40 } else { 100 };
+            let disk = DiskState {
+                lacks_space: letter == 'f',
+                is_nearly_full: letter != '.',
+                free_bytes,
+                reserved_bytes: free_bytes,
+                keys,
+                has_history: true,
+            };
+            shortage.update(disk, Duration::from_secs(second));
+            shortage.needs_space().then_some(second)
         };
         (0..).zip(seconds.chars()).filter_map(is_discarded).collect()
     }
 
     #[test]
-    fn only_a_lasting_shortage_discards_the_history() {
+    fn only_a_lasting_or_urgent_shortage_discards_the_history() {
         assert_eq!(discards(".df...ff...nnnn"), [0; 0]);
         assert_eq!(discards(".fff."), [3]);
-        assert_eq!(discards(".f.f."), [3]);
-        assert_eq!(discards(".dnn."), [3]);
+        assert_eq!(discards(".d.n."), [3]);
         assert_eq!(discards("nnnnd"), [4]);
+        assert_eq!(discards(".nD"), [2]);
     }
 }

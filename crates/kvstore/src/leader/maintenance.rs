@@ -12,7 +12,7 @@ use raft::replica::{Completion, Token};
 
 use crate::config::{Compaction, HistoryConfig};
 use crate::leader::burst_allowance::BurstAllowance;
-use crate::leader::disk_shortage::{DiskShortage, DiskState};
+use crate::leader::disk_shortage::DiskShortage;
 use crate::leader::lease_timers::LeaseTimers;
 use crate::leader::oldest_revision::OldestRevision;
 use crate::leader::quota::Quota;
@@ -60,8 +60,9 @@ pub struct LeaderState<'a> {
 pub struct Maintenance {
     config: HistoryConfig,
     heartbeat: Duration,
-    /// It outlives terms, and followers track it too.
+    /// These two outlive terms, and followers track them too.
     bursts: BurstAllowance,
+    disk_shortage: DiskShortage,
     term: Term,
     lease_timers: LeaseTimers,
     /// Expiries that are proposed, and whose outcome is not known yet.
@@ -73,7 +74,6 @@ pub struct Maintenance {
     marked_minute: Option<u32>,
     /// The latest compaction that the quota has caused, until the server has taken it.
     quota_compaction: Option<Revision>,
-    disk_shortage: DiskShortage,
     /// When the store was at which revision, oldest first.
     samples: VecDeque<(Duration, Revision)>,
     /// The store was at this revision longer ago than the age limit.
@@ -138,7 +138,9 @@ impl Maintenance {
             node.role() == RoleName::Leader && node.configuration().voters_required().is_none();
         if leads && self.term != node.term() {
             let (term, bursts) = (node.term(), std::mem::take(&mut self.bursts));
-            *self = Maintenance { term, bursts, ..Maintenance::new(self.config, self.heartbeat) };
+            let disk_shortage = std::mem::take(&mut self.disk_shortage);
+            let new = Maintenance::new(self.config, self.heartbeat);
+            *self = Maintenance { term, bursts, disk_shortage, ..new };
         }
         leads
     }
@@ -153,6 +155,7 @@ impl Maintenance {
     pub fn proposals(&mut self, state: &LeaderState<'_>) -> Vec<Input> {
         let mut proposals = Vec::new();
         self.bursts.observe(state.store, &self.config, state.now);
+        self.disk_shortage.observe(state.node, state.store, state.now);
         if !self.enter_term(state.node) {
             return proposals;
         }
@@ -260,13 +263,7 @@ impl Maintenance {
     fn compaction(&mut self, state: &LeaderState<'_>) -> Option<Action> {
         let HistorySize { compacted, bytes, unfreed, .. } = state.store.history_size()?;
         let current = state.store.revision();
-        let disk = DiskState {
-            lacks_space: state.node.lacks_space(),
-            is_nearly_full: state.node.is_nearly_full(),
-            keys: state.store.size().keys,
-            history_bytes: bytes,
-        };
-        let needs_space = self.disk_shortage.needs_space(disk, state.now, self.heartbeat);
+        let needs_space = self.disk_shortage.needs_space();
         if !needs_space
             && let Some(target) = self.quota().and_then(|quota| quota.history_target(state.store))
         {
