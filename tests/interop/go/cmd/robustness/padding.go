@@ -29,13 +29,14 @@ func padded(value []byte) []byte {
 	return bytes.Join([][]byte{value, suffix}, []byte{0})
 }
 
-// unpadded keeps a value whose padding is wrong, so that the validators reject it.
+// unpadded marks a value whose padding is wrong or missing, so that the validators reject it.
 func unpadded(value []byte) []byte {
 	original, _, _ := bytes.Cut(value, []byte{0})
-	if bytes.Equal(value, padded(original)) {
+	// Deletes and reads of only keys have no value.
+	if len(value) == 0 || bytes.Equal(value, padded(original)) {
 		return original
 	}
-	return value
+	return append([]byte("bad padding: "), value...)
 }
 
 // forEach visits the messages of type T at any depth of root.

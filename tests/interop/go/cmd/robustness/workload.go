@@ -142,6 +142,7 @@ func (w *workload) every(interval time.Duration, request func(context.Context)) 
 }
 
 // padLog causes snapshots and uses disk space, with a transaction whose put is never executed.
+// With its padding, the value must stay within the limit of 16 KiB.
 func (w *workload) padLog(ctx context.Context) {
 	_, _ = w.unrecorded.Txn(ctx).Else(clientv3.OpPut("padding", strings.Repeat("x", 12<<10))).Commit()
 }
