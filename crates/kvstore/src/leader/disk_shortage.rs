@@ -12,6 +12,9 @@ use crate::store::Store;
 /// A shortage must last this long. It ends when the disk has had space for as long.
 const WAIT: Duration = Duration::from_secs(2);
 
+/// Fewer deletes cannot end the wait early. Writes in flight also reduce the free space.
+const URGENT_DELETES_MIN: u64 = 32;
+
 /// What a server sees before a turn.
 #[derive(Clone, Copy, Debug, Default)]
 struct DiskState {
@@ -39,8 +42,8 @@ struct Period {
     began: Duration,
     last_seen: Duration,
     reserved_bytes_max: u64,
-    /// Keys were deleted on a nearly full disk, and the history still holds them.
-    must_free_deletes: bool,
+    /// The keys that were deleted on a nearly full disk, and that the history still holds.
+    deleted_keys: u64,
 }
 
 impl DiskShortage {
@@ -63,7 +66,7 @@ impl DiskShortage {
     }
 
     fn update(&mut self, disk: DiskState, now: Duration) {
-        let has_deleted = disk.keys < std::mem::replace(&mut self.keys_seen, disk.keys);
+        let deleted = std::mem::replace(&mut self.keys_seen, disk.keys).saturating_sub(disk.keys);
         self.period.take_if(|period| now.saturating_sub(period.last_seen) > WAIT);
         self.needs_space = false;
         if !disk.lacks_space && !disk.is_nearly_full {
@@ -72,11 +75,15 @@ impl DiskShortage {
         let period = self.period.get_or_insert(Period { began: now, ..Period::default() });
         period.last_seen = now;
         period.reserved_bytes_max = period.reserved_bytes_max.max(disk.reserved_bytes);
-        period.must_free_deletes =
-            disk.has_history && (period.must_free_deletes || disk.is_nearly_full && has_deleted);
+        if !disk.has_history {
+            period.deleted_keys = 0;
+        } else if disk.is_nearly_full {
+            period.deleted_keys += deleted;
+        }
         // Deletes must not use up the space that the compaction itself needs.
-        let is_urgent = disk.free_bytes < period.reserved_bytes_max / 2;
-        self.needs_space = (disk.lacks_space || period.must_free_deletes)
+        let is_urgent = period.deleted_keys >= URGENT_DELETES_MIN
+            && disk.free_bytes < period.reserved_bytes_max / 2;
+        self.needs_space = (disk.lacks_space || period.deleted_keys > 0)
             && (is_urgent || now.saturating_sub(period.began) >= WAIT);
     }
 }
@@ -86,13 +93,13 @@ mod tests {
     use super::*;
 
     /// The seconds at which the history is discarded. Each letter is the disk during one second:
-    /// `.` has space, `n` is nearly full, `f` is full, `d` is nearly full with a delete, and `D`
-    /// has deletes that take most of the reserve.
+    /// `.` has space, `n` is nearly full, `f` is full, and `d` is nearly full with a delete. With
+    /// `s` and `m`, a single delete or many of them find most of the reserve used.
     fn discards(seconds: &str) -> Vec<u64> {
         let (mut shortage, mut keys) = (DiskShortage::default(), 100);
         let is_discarded = |(second, letter): (u64, char)| {
-            keys -= u64::from(letter.eq_ignore_ascii_case(&'d'));
-            let free_bytes = if letter == 'D' { 40 } else { 100 };
+            keys -= if letter == 'm' { 50 } else { u64::from("ds".contains(letter)) };
+            let free_bytes = if "sm".contains(letter) { 40 } else { 100 };
             let disk = DiskState {
                 lacks_space: letter == 'f',
                 is_nearly_full: letter != '.',
@@ -113,6 +120,7 @@ mod tests {
         assert_eq!(discards(".fff."), [3]);
         assert_eq!(discards(".d.n."), [3]);
         assert_eq!(discards("nnnnd"), [4]);
-        assert_eq!(discards(".nD"), [2]);
+        assert_eq!(discards(".ns"), [0; 0]);
+        assert_eq!(discards(".nm"), [2]);
     }
 }
