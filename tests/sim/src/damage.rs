@@ -143,6 +143,7 @@ impl World {
         let batches = last_batches(&self.servers[server].disk).unwrap_or_default();
         let Some(node) = self.servers[server].node() else { return false };
         let start = node.log_start().index.max(node.status().snapshot);
+        let configured_at = node.configuration_index();
         let batches: Vec<LastBatch> = batches.into_iter().filter(|it| it.first > start).collect();
         if batches.is_empty() {
             return false;
@@ -150,6 +151,10 @@ impl World {
         let rng = self.rng.fault(FaultKind::LostEnd);
         let lost = rng.between(1, batches.len().min(4) as u64);
         let kept = batches.len() - usize::try_from(lost).unwrap_or(1);
+        // The server would return to earlier voters, of which it may be a majority by itself.
+        if batches[kept].first <= configured_at {
+            return false;
+        }
         let scars = self.budget.scars(self.servers[server].member());
         if !scars.iter().all(|scar| stays_evident(scar, batches.split_at(kept))) {
             return false;
