@@ -25,6 +25,17 @@ pub(crate) fn ignored_signals() -> SigSet {
     SigSet::empty()
 }
 
+/// Undoes a setting of the allocator that the user's command would otherwise inherit.
+#[cfg(target_os = "linux")]
+pub(crate) fn allow_huge_pages() {
+    // The command also works without them.
+    let _ = rustix::thread::disable_transparent_huge_pages(false);
+}
+
+/// The allocator changes no such setting.
+#[cfg(not(target_os = "linux"))]
+pub(crate) fn allow_huge_pages() {}
+
 /// The address of a socket that has a name and no file.
 #[cfg(target_os = "linux")]
 pub(crate) fn abstract_address(name: &str) -> io::Result<SocketAddr> {

@@ -36,7 +36,7 @@ fn started(servers: u16) -> Cluster {
     cluster
 }
 
-/// Writes values of 32 KiB, which glibc allocates on its heap, and which hardly compress.
+/// Writes values of 32 KiB, which hardly compress.
 fn write(cluster: &Cluster, keys: impl Iterator<Item = String>) {
     let mut rng = Random::new(1);
     let line = |key| {
@@ -88,11 +88,9 @@ fn a_delete_and_a_compaction_at_its_revision_release_memory_and_disk_on_every_se
         eventually("the release of disk space", LIMIT, || {
             (disk_bytes(server.data()) < SMALL_STORE_DISK_BYTES).then_some(())
         });
-        if cfg!(target_env = "gnu") {
-            eventually("the release of memory", LIMIT, || {
-                (server.resident_bytes() + 24 * MIB < resident_bytes).then_some(())
-            });
-        }
+        eventually("the release of memory", LIMIT, || {
+            (server.resident_bytes() + 24 * MIB < resident_bytes).then_some(())
+        });
     }
 
     let present = cluster.leader();

@@ -99,6 +99,16 @@ fn the_command_starts_with_no_signal_blocked_or_ignored_by_kvctl() {
 }
 
 #[test]
+fn the_command_may_use_huge_pages() {
+    let cluster = with_changes();
+    let is_supported = std::path::Path::new("/sys/kernel/mm/transparent_hugepage").exists();
+    for runner in ["watch a/2 --initial --limit 1", "lock l", "elect l me"] {
+        let run = cluster.sh(&format!("kvctl {runner} -- cat /proc/self/status")).expect_code(0);
+        assert_eq!(run.stdout.contains("THP_enabled:\t1"), is_supported, "{runner}");
+    }
+}
+
+#[test]
 fn a_waiting_command_exits_with_the_reader_of_its_pipe() {
     let mut cluster = with_changes();
     for line in ["watch a/2 --initial", "elect e --observe"] {

@@ -112,6 +112,7 @@ pub(crate) fn main() -> io::Result<()> {
     let mut socket = UnixStream::from(io::stdin().as_fd().try_clone_to_owned()?);
     let stdin = receive_stdin(&socket)?;
     platform::rename_process(NAME);
+    platform::allow_huge_pages();
     platform::adopt_orphans()?;
     let (sender, events) = mpsc::channel();
     let (reader, instructions) = (socket.try_clone()?, sender.clone());

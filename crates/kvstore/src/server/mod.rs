@@ -99,6 +99,7 @@ pub use etcd_data::{EtcdData, TAKEOVER_PATH, etcd_cluster_id, takeover_cluster_n
 pub use events::{EVENT_NAMES, Event, Field};
 #[doc(hidden)]
 pub use events::{Level, LogSubscription, Logger, Record};
+pub use free_memory::Allocator;
 #[doc(hidden)]
 pub use net::process_limits::raise_file_limit;
 #[doc(hidden)]
@@ -364,7 +365,7 @@ fn spawn_tasks(
     spawn_local(warnings::security::log_changes(Rc::clone(server)));
     spawn_local(silent_followers::run(Rc::clone(server)));
     spawn_local(root_reset::run(Rc::clone(server), workers.handle()));
-    spawn_local(free_memory::run(Rc::clone(server)));
+    spawn_local(free_memory::run());
     spawn_local(value_repair::scrub(Rc::clone(server)));
     spawn_local(value_repair::repair(Rc::clone(server)));
     spawn_local(comparison::task::run(Rc::clone(server)));

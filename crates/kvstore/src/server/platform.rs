@@ -30,31 +30,6 @@ pub(super) fn lower_thread_priority() {
 #[cfg(not(target_os = "linux"))]
 pub(super) fn lower_thread_priority() {}
 
-/// Whether the allocator keeps free pages until [`release_free_memory`] is called.
-pub(super) const KEEPS_FREE_MEMORY: bool = cfg!(all(target_os = "linux", target_env = "gnu"));
-
-/// Returns the allocator's free pages to the operating system, and reports the CPU time that took.
-/// Other threads cannot allocate from an arena while its pages are returned.
-#[cfg(all(target_os = "linux", target_env = "gnu"))]
-#[allow(unsafe_code, reason = "the standard library has no binding for malloc_trim")]
-pub(super) fn release_free_memory() -> Duration {
-    use rustix::time::{ClockId, clock_gettime};
-    // SAFETY: This is the signature in glibc's <malloc.h>. The function is thread-safe, accepts any
-    // argument, and changes only memory that is free.
-    unsafe extern "C" {
-        safe fn malloc_trim(pad: usize) -> std::ffi::c_int;
-    }
-    let began = clock_gettime(ClockId::ThreadCPUTime);
-    malloc_trim(0);
-    Duration::try_from(clock_gettime(ClockId::ThreadCPUTime) - began).unwrap_or_default()
-}
-
-/// Other allocators decide by themselves when to return free pages.
-#[cfg(not(all(target_os = "linux", target_env = "gnu")))]
-pub(super) fn release_free_memory() -> Duration {
-    Duration::ZERO
-}
-
 /// An address that no other server of this machine can take, for as long as this is held.
 #[derive(Debug)]
 pub(super) struct ReservedAddress {

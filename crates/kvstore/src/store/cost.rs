@@ -132,13 +132,6 @@ impl Store {
         self.keyspace.live_bytes() + self.keyspace.len() * KEY_OVERHEAD_BYTES
     }
 
-    /// The memory of the keys and the history, including compacted changes that are not freed yet.
-    pub(crate) fn memory_bytes(&self) -> u64 {
-        let history = self.keyspace.history().map_or(0, |it| it.memory_bytes() - it.stored_bytes());
-        let values = self.value_files().map_or(0, |files| files.memory_bytes());
-        self.key_bytes() - self.keyspace.stored_bytes() + history + values
-    }
-
     /// An upper bound of the size of a value, now and after the writes that are in flight.
     pub(crate) fn value_bytes_max(&self) -> u64 {
         let in_one_entry = CommandLimits::default().value_bytes_max;

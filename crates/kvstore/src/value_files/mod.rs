@@ -128,7 +128,7 @@ impl Default for ValueOptions {
     fn default() -> ValueOptions {
         ValueOptions {
             inline_bytes_max: 256,
-            file_bytes: 32 << 20,
+            file_bytes: 16 << 20,
             cache_bytes: crate::config::CACHE_BYTES,
             load_attempts_max: 200,
             scrub_bytes_per_second: 2 << 20,
@@ -169,11 +169,6 @@ impl ValueFiles {
     /// The size of its files.
     pub(crate) fn file_bytes(&self) -> u64 {
         self.counters.file_bytes.load(Relaxed)
-    }
-
-    /// The memory of the pending and the cached values.
-    pub(crate) fn memory_bytes(&self) -> u64 {
-        self.pending_bytes() + self.counters.cached_bytes.load(Relaxed)
     }
 
     /// Takes time in proportion to the number of files.

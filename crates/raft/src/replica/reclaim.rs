@@ -154,13 +154,6 @@ impl<M: StateMachine> Replica<M> {
         });
     }
 
-    /// Whether a snapshot is being written, or the snapshots before it are being removed.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn is_writing_snapshot(&self) -> bool {
-        self.snapshots.space.is_unsettled
-    }
-
     fn state_bytes(&self) -> Option<u64> {
         self.machine.as_ref()?.state_bytes_max()
     }

@@ -20,7 +20,7 @@ use crate::exit::Exit;
 use crate::failure::Failure;
 use crate::output::visible;
 use crate::quote::quoted;
-use crate::{child, signals};
+use crate::{child, platform, signals};
 
 /// Ctrl-C reaches the command and this process together. The watch waits this long for its own
 /// signal, so that it does not report a failed command.
@@ -65,6 +65,7 @@ impl Batch {
             return Ok(());
         };
         let key = &last.entry.key;
+        platform::allow_huge_pages();
         let mut command = Command::new(program);
         command.args(arguments).stdin(Stdio::piped()).env("KVCTL_TYPE", type_name(last));
         command.env("KVCTL_REVISION", last.entry.mod_revision.to_string());
