@@ -183,8 +183,8 @@ func (s *servers) fileUsage() (fileUsage, error) {
 	return fileUsage{sums[0] / count, sums[1] / count, sums[2] / count, sums[3] / count}, err
 }
 
-// isCollectionDue has a margin above the five twelfths at which kvctl starts a collection.
-func (u fileUsage) isCollectionDue() bool { return u.garbage > 0.45*u.files+4*mebibyte }
+// isCollectionDue has a margin above the five sixteenths at which kvctl starts a collection.
+func (u fileUsage) isCollectionDue() bool { return u.garbage > 0.35*u.files+4*mebibyte }
 
 // awaitQuiet returns the time of the last poll that showed activity, once none has for a while and
 // no collection is due.

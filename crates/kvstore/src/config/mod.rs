@@ -159,7 +159,7 @@ pub struct FullConfig {
 }
 
 /// The default of `[limits] cache`. The page cache of the operating system serves the other reads.
-pub(crate) const CACHE_BYTES: u64 = 128 << 20;
+pub(crate) const CACHE_BYTES: u64 = 64 << 20;
 
 /// Where a configuration came from.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -18,8 +18,8 @@ use super::value::StoredValue;
 use super::{ValueFiles, locked};
 
 /// The collection continues until garbage is at most this part of the files. With random
-/// overwrites, it then rewrites less than one byte for each new byte.
-const GARBAGE_DIVISOR: u64 = 3;
+/// overwrites, it then rewrites about one byte for each new byte.
+const GARBAGE_DIVISOR: u64 = 4;
 
 /// The same on a disk that has room for fewer than [`SCARCE_FILES`] files.
 const SCARCE_GARBAGE_DIVISOR: u64 = 16;
