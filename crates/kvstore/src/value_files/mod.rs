@@ -171,6 +171,12 @@ impl ValueFiles {
         self.counters.file_bytes.load(Relaxed)
     }
 
+    /// The memory of the pending and the cached values.
+    #[cfg(test)]
+    pub(crate) fn memory_bytes(&self) -> u64 {
+        self.pending_bytes() + self.counters.cached_bytes.load(Relaxed)
+    }
+
     /// Takes time in proportion to the number of files.
     #[must_use]
     pub fn usage(&self) -> ValueUsage {

@@ -257,7 +257,8 @@ fn files_appear_only_at_the_feature_level_and_then_take_the_earlier_values() {
     server.propose(Action::RaiseLevel(FeatureLevel::LARGE).to_bytes(None)).unwrap();
     server.pass(500).unwrap();
     assert!(
-        server.store().memory_bytes() < 30_000 && server.replica.status().snapshot_bytes < 10_000
+        server.store().value_files().is_some_and(|files| files.memory_bytes() < 30_000)
+            && server.replica.status().snapshot_bytes < 10_000
     );
     server.restart(&disk);
 }
