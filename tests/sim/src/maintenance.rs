@@ -73,6 +73,7 @@ impl World {
             store: machine.store(),
             peers: &it.known_peers,
             inputs: &process.inbox,
+            is_disk_low: replica.disk_space().is_some_and(|it| it.shortage.is_some()),
             now: Duration::from_micros(it.clock.shown()),
             minute: (it.clock.shown() / plan.store.minute_micros) as u32,
         };

@@ -5,9 +5,7 @@
 
 use std::time::Duration;
 
-use raft::node::Node;
-
-use crate::store::Store;
+use super::maintenance::LeaderState;
 
 /// A shortage must last this long. It ends when the disk has had space for as long.
 const WAIT: Duration = Duration::from_secs(2);
@@ -21,6 +19,9 @@ struct DiskState {
     /// It has refused a proposal that still does not fit.
     lacks_space: bool,
     is_nearly_full: bool,
+    /// The next segment or the next snapshots do not fit. This prolongs a shortage, because the log
+    /// regains space whenever a snapshot releases a segment, even if the disk stays full.
+    is_low: bool,
     /// The space for log entries that delete, and the part of it that others cannot use.
     free_bytes: u64,
     reserved_bytes: u64,
@@ -48,11 +49,13 @@ struct Period {
 
 impl DiskShortage {
     /// Call this before each turn.
-    pub(super) fn observe(&mut self, node: &Node, store: &Store, now: Duration) {
+    pub(super) fn observe(&mut self, state: &LeaderState<'_>) {
+        let LeaderState { node, store, now, is_disk_low: is_low, .. } = *state;
         let (lacks_space, is_nearly_full) = (node.lacks_space(), node.is_nearly_full());
         let keys = store.size().keys;
-        let mut disk = DiskState { lacks_space, is_nearly_full, keys, ..DiskState::default() };
-        if lacks_space || is_nearly_full {
+        let mut disk =
+            DiskState { lacks_space, is_nearly_full, is_low, keys, ..DiskState::default() };
+        if lacks_space || is_nearly_full || is_low {
             disk.free_bytes = node.free_bytes_for_deletes();
             disk.reserved_bytes = disk.free_bytes.saturating_sub(node.free_bytes());
             disk.has_history = store.history_size().is_some_and(|size| size.bytes > 0);
@@ -69,7 +72,8 @@ impl DiskShortage {
         let deleted = std::mem::replace(&mut self.keys_seen, disk.keys).saturating_sub(disk.keys);
         self.period.take_if(|period| now.saturating_sub(period.last_seen) > WAIT);
         self.needs_space = false;
-        if !disk.lacks_space && !disk.is_nearly_full {
+        let is_full = disk.is_nearly_full || disk.is_low && self.period.is_some();
+        if !disk.lacks_space && !is_full {
             return;
         }
         let period = self.period.get_or_insert(Period { began: now, ..Period::default() });
@@ -77,7 +81,7 @@ impl DiskShortage {
         period.reserved_bytes_max = period.reserved_bytes_max.max(disk.reserved_bytes);
         if !disk.has_history {
             period.deleted_keys = 0;
-        } else if disk.is_nearly_full {
+        } else if is_full {
             period.deleted_keys += deleted;
         }
         // Deletes must not use up the space that the compaction itself needs.
@@ -94,15 +98,17 @@ mod tests {
 
     /// The seconds at which the history is discarded. Each letter is the disk during one second:
     /// `.` has space, `n` is nearly full, `f` is full, and `d` is nearly full with a delete. With
-    /// `s` and `m`, a single delete or many of them find most of the reserve used.
+    /// `s` and `m`, a single delete or many of them find most of the reserve used. `l` is low on
+    /// space but not nearly full, and `e` is the same with a delete.
     fn discards(seconds: &str) -> Vec<u64> {
         let (mut shortage, mut keys) = (DiskShortage::default(), 100);
         let is_discarded = |(second, letter): (u64, char)| {
-            keys -= if letter == 'm' { 50 } else { u64::from("ds".contains(letter)) };
+            keys -= if letter == 'm' { 50 } else { u64::from("dse".contains(letter)) };
             let free_bytes = if "sm".contains(letter) { 40 } else { 100 };
             let disk = DiskState {
                 lacks_space: letter == 'f',
-                is_nearly_full: letter != '.',
+                is_nearly_full: !".le".contains(letter),
+                is_low: letter != '.',
                 free_bytes,
                 reserved_bytes: free_bytes,
                 keys,
@@ -122,5 +128,13 @@ mod tests {
         assert_eq!(discards("nnnnd"), [4]);
         assert_eq!(discards(".ns"), [0; 0]);
         assert_eq!(discards(".nm"), [2]);
+    }
+
+    #[test]
+    fn low_space_prolongs_a_shortage_but_does_not_begin_one() {
+        assert_eq!(discards(".leell"), [0; 0]);
+        assert_eq!(discards(".dll"), [3]);
+        assert_eq!(discards(".fllllle"), [7]);
+        assert_eq!(discards(".fl...le"), [0; 0]);
     }
 }

@@ -49,6 +49,8 @@ pub struct LeaderState<'a> {
     pub peers: &'a KnownPeers,
     /// What the turn will hand to the replica.
     pub inputs: &'a [Input],
+    /// The replica has found too little free space for the next segment or the next snapshots.
+    pub is_disk_low: bool,
     /// The monotonic clock.
     pub now: Duration,
     /// The wall clock, in minutes since 1970.
@@ -155,7 +157,7 @@ impl Maintenance {
     pub fn proposals(&mut self, state: &LeaderState<'_>) -> Vec<Input> {
         let mut proposals = Vec::new();
         self.bursts.observe(state.store, &self.config, state.now);
-        self.disk_shortage.observe(state.node, state.store, state.now);
+        self.disk_shortage.observe(state);
         if !self.enter_term(state.node) {
             return proposals;
         }

@@ -250,6 +250,7 @@ impl Server {
             store: machine.store(),
             peers: &self.peers.known,
             inputs: self.inbox.inputs(),
+            is_disk_low: running.replica().disk_space().is_some_and(|it| it.shortage.is_some()),
             now,
             minute: u32::try_from(minute).unwrap_or(u32::MAX),
         });
