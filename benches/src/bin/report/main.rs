@@ -122,6 +122,9 @@ fn run(arguments: Arguments) -> Result<()> {
     Ok(())
 }
 
+#[global_allocator]
+static ALLOCATOR: kvstore::server::Allocator = kvstore::server::Allocator;
+
 fn main() -> ExitCode {
     // A cluster needs a program to run, and this one carries it.
     if std::env::args().nth(1).is_some_and(|word| failover::is_command(&word)) {
