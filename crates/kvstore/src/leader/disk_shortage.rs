@@ -10,6 +10,10 @@ use super::maintenance::LeaderState;
 /// A shortage must last this long. It ends when the disk has had space for as long.
 const WAIT: Duration = Duration::from_secs(2);
 
+/// The log regains space whenever a snapshot releases a segment, even if the disk stays full. For
+/// this long afterwards, a delete on a disk that is still low counts as one on a nearly full disk.
+const AFTERMATH: Duration = Duration::from_secs(120);
+
 /// Fewer deletes cannot end the wait early. Writes in flight also reduce the free space.
 const URGENT_DELETES_MIN: u64 = 32;
 
@@ -19,8 +23,7 @@ struct DiskState {
     /// It has refused a proposal that still does not fit.
     lacks_space: bool,
     is_nearly_full: bool,
-    /// The next segment or the next snapshots do not fit. This prolongs a shortage, because the log
-    /// regains space whenever a snapshot releases a segment, even if the disk stays full.
+    /// The next segment or the next snapshots do not fit.
     is_low: bool,
     /// The space for log entries that delete, and the part of it that others cannot use.
     free_bytes: u64,
@@ -34,6 +37,8 @@ struct DiskState {
 #[derive(Debug, Default)]
 pub(super) struct DiskShortage {
     keys_seen: u64,
+    /// When the log last lacked space.
+    full_at: Option<Duration>,
     period: Option<Period>,
     needs_space: bool,
 }
@@ -72,7 +77,12 @@ impl DiskShortage {
         let deleted = std::mem::replace(&mut self.keys_seen, disk.keys).saturating_sub(disk.keys);
         self.period.take_if(|period| now.saturating_sub(period.last_seen) > WAIT);
         self.needs_space = false;
-        let is_full = disk.is_nearly_full || disk.is_low && self.period.is_some();
+        if disk.lacks_space || disk.is_nearly_full {
+            self.full_at = Some(now);
+        }
+        let was_full = self.full_at.is_some_and(|at| now.saturating_sub(at) <= AFTERMATH);
+        let has_deletes = deleted > 0 || self.period.is_some_and(|it| it.deleted_keys > 0);
+        let is_full = disk.is_nearly_full || disk.is_low && was_full && has_deletes;
         if !disk.lacks_space && !is_full {
             return;
         }
@@ -131,10 +141,11 @@ mod tests {
     }
 
     #[test]
-    fn low_space_prolongs_a_shortage_but_does_not_begin_one() {
-        assert_eq!(discards(".leell"), [0; 0]);
+    fn deletes_on_a_low_disk_discard_the_history_only_soon_after_it_was_full() {
         assert_eq!(discards(".dll"), [3]);
-        assert_eq!(discards(".fllllle"), [7]);
-        assert_eq!(discards(".fl...le"), [0; 0]);
+        assert_eq!(discards(".flllllell"), [9]);
+        assert_eq!(discards(".leell"), [0; 0]);
+        assert_eq!(discards(".nllllf"), [0; 0]);
+        assert_eq!(discards(&format!("f{}ell", "l".repeat(120))), [0; 0]);
     }
 }
