@@ -1,8 +1,0 @@
-//! The `kvctl` program; everything it does is in the library beside it.
-
-#[global_allocator]
-static ALLOCATOR: kvstore::server::Allocator = kvstore::server::Allocator;
-
-fn main() -> std::process::ExitCode {
-    kvctl::main()
-}
