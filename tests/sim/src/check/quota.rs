@@ -73,7 +73,9 @@ impl QuotaChecks {
             self.compactions += 1;
             return Ok(false);
         }
-        let needs_space = leader.node.lacks_space() || leader.node.is_nearly_full();
+        // A low disk counts only soon after it was full, which the rule's unit tests check.
+        let needs_space =
+            leader.node.lacks_space() || leader.node.is_nearly_full() || leader.is_disk_low;
         let only_frees = leader.store.history_size().is_some_and(|it| revision <= it.compacted);
         if config.compaction == Compaction::Auto || needs_space || only_frees {
             return Ok(config.compaction == Compaction::Auto);
