@@ -168,9 +168,14 @@ fn a_servers_own_snapshots_can_be_looked_at_as_well() {
 
 /// A server with more in it than sockets hold.
 fn large() -> Cluster {
+    with_mebibytes(LARGE_VALUES)
+}
+
+/// A server with `count` values of 1 MiB each.
+fn with_mebibytes(count: u64) -> Cluster {
     let cluster = Cluster::started(KVCTL, 1);
     let value = vec![b'v'; 1 << 20];
-    for number in 0..LARGE_VALUES {
+    for number in 0..count {
         cluster.kvctl_with_input(&["set", &format!("large-{number}"), "-"], &value).expect_code(0);
     }
     cluster
@@ -190,12 +195,14 @@ async fn begin(cluster: &Cluster) -> SnapshotStream {
 
 #[test]
 fn to_save_a_snapshot_takes_no_more_memory_than_a_part_of_it() {
-    let cluster = large();
-    // All memory that may be written to: a fraction of the state.
-    with_limit(&cluster, "ulimit -d 24000", "large.snapshot").expect_code(0);
+    const STATE_MIB: u64 = 128;
+    let cluster = with_mebibytes(STATE_MIB);
+    // The limit is half of the state. It also counts memory that the allocator has only reserved,
+    // which brings the command to between 20 and 32 MiB, depending on the timing of its threads.
+    with_limit(&cluster, "ulimit -d 65536", "large.snapshot").expect_code(0);
     let inspected = look(&cluster, "inspect", "large.snapshot").expect_code(0).json();
-    assert_eq!(inspected["keys"], LARGE_VALUES);
-    assert!(inspected["bytes"].as_u64().unwrap() > LARGE_VALUES << 20);
+    assert_eq!(inspected["keys"], STATE_MIB);
+    assert!(inspected["bytes"].as_u64().unwrap() > STATE_MIB << 20);
 }
 
 #[test]
