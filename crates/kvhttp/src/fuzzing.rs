@@ -4,6 +4,7 @@ use futures_util::FutureExt;
 use prost::Message;
 use tokio::io::AsyncReadExt;
 
+use crate::etcd::DeepTxn;
 use crate::gateway::to_protobuf;
 use crate::pb::descriptor;
 use crate::pb::etcdserverpb::TxnRequest;
@@ -17,10 +18,10 @@ use crate::transport::{AuthorityFilter, Received, WebSocketReader};
 pub fn parse_txn(data: &[u8]) -> bool {
     let Ok(txn) = descriptor::<TxnRequest>() else { return false };
     if check_shape(&txn, data).is_ok() {
-        drop(TxnRequest::decode(data));
+        drop(DeepTxn::decode(data));
     }
     let Ok(protobuf) = to_protobuf(&txn, data) else { return false };
-    let decoded = TxnRequest::decode(protobuf.as_slice());
+    let decoded = DeepTxn::decode(protobuf.as_slice());
     assert!(decoded.is_ok(), "JSON must convert to valid protobuf: {decoded:?}");
     true
 }

@@ -56,6 +56,29 @@ fn a_long_transaction_takes_one_revision() {
 }
 
 #[test]
+fn nested_transactions_reach_the_depth_that_etcds_defaults_allow() {
+    let mut cluster = started(3, "");
+    let follower = Gateway::of(cluster.server(&cluster.follower()));
+    // The JSON of these tests stays text, because serde_json limits the depth of its values.
+    let nested = |levels: usize, innermost: &str| {
+        let (open, close) = (r#"{"success":[{"request_txn":"#, "}]}");
+        let text = [&open.repeat(levels), innermost, &close.repeat(levels)].concat();
+        follower.send("POST", TXN, "", &text).finish()
+    };
+    let read = json!({ "success": [{ "request_range": { "key": base64("0") } }] });
+    let (status, text) = nested(127, &puts(1).to_string());
+    assert_eq!((status, text.matches("response_txn").count()), (200, 127), "{text}");
+    let (status, text) = nested(127, &read.to_string());
+    assert!(status == 200 && text.contains(r#""mod_revision":"2""#), "{text}");
+    assert_eq!(nested(128, "{}").0, 200);
+    assert!(nested(129, "{}").1.contains("too many operations in txn request"));
+
+    cluster.kill_all();
+    cluster.start_all();
+    cluster.kvctl(&["get", "0"]).expect_code(0);
+}
+
+#[test]
 fn lowered_limits_and_the_quota_apply_to_large_writes() {
     let cluster = started(1, &format!("{LIMITS}\n[limits]\nvalue = 100\nquota = \"64KiB\""));
     let server = Gateway::of(cluster.server("s1"));

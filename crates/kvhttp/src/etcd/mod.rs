@@ -15,6 +15,7 @@ pub mod replay;
 mod watch;
 mod work;
 
+pub(crate) use self::kv::DeepTxn;
 pub(crate) use self::work::DropOffThread;
 use crate::rpc::Routes;
 

@@ -23,6 +23,8 @@ const VALUES_MAX: usize = 8 * LARGE_ITEMS_MAX;
 pub(crate) fn to_protobuf(descriptor: &MessageDescriptor, json: &[u8]) -> Result<Vec<u8>, Status> {
     let mut output = Output { bytes: Vec::with_capacity(json.len() * 3 / 4), depth: 0, values: 0 };
     let mut parser = serde_json::Deserializer::from_slice(json);
+    // `Output` limits the depth, and the parser skips unknown fields without recursion.
+    parser.disable_recursion_limit();
     match parser.deserialize_map(Object { descriptor, output: &mut output }) {
         Ok(()) => Ok(output.bytes),
         Err(_) if output.is_over_limit() => Err(too_many_items(descriptor)),
@@ -329,7 +331,8 @@ mod tests {
         let nested = |depth| {
             format!("{}{{}}{}", r#"{"success":[{"request_txn":"#.repeat(depth), "}]}".repeat(depth))
         };
-        assert!(parse::<TxnRequest>(&nested(DEPTH_MAX / 2)).is_ok());
+        let (txn, deepest) = (descriptor::<TxnRequest>().unwrap(), nested(DEPTH_MAX / 2));
+        assert!(to_protobuf(&txn, deepest.as_bytes()).is_ok());
         for json in [nested(3000), format!(r#"{{"success":[{}{{}}]}}"#, "{},".repeat(VALUES_MAX))] {
             let error = parse::<TxnRequest>(&json).unwrap_err();
             assert_eq!(error.message(), "etcdserver: too many operations in txn request");

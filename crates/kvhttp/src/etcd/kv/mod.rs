@@ -1,6 +1,7 @@
 //! etcd's KV service. `request` validates requests and translates them for the store, `output`
 //! reads their results, and `encode` writes those as the client receives them.
 
+mod deep_txn;
 mod encode;
 mod output;
 pub(super) mod request;
@@ -20,6 +21,7 @@ use kvstore::wire::request::Consistency;
 use prost::Message;
 use tonic::Status;
 
+pub(crate) use self::deep_txn::DeepTxn;
 use self::encode::KvReply;
 pub(super) use self::encode::{protobuf_entry_bytes, write_entry};
 use self::output::{Entries, Output};
@@ -106,7 +108,7 @@ async fn single_operation(call: Call, operation: Op) -> Result<KvReply, Status> 
     Ok(write_txn(&call, request, txn).await?.into_only_operation())
 }
 
-async fn txn(call: Call, request: TxnRequest) -> Result<KvReply, Status> {
+async fn txn(call: Call, DeepTxn(request): DeepTxn) -> Result<KvReply, Status> {
     let (items, list_max) = (request::operation_count(&request), call.settings().txn_ops_max);
     // Validating a large transaction takes milliseconds, here and on the leader.
     if items > SMALL_TXN_ITEMS {
@@ -137,6 +139,7 @@ async fn write_txn(call: &Call, request: TxnRequest, txn: NestedTxn) -> Result<K
     }
     let reads = request::previous_keys(&request);
     let fits_one_entry = txn.has_short_lists()
+        && txn.is_shallow()
         && bytes <= HttpConfig::DEFAULT_REQUEST_BYTES
         && bytes + reads.iter().map(Keys::bytes).sum::<usize>() <= ENTRY_BYTES_MAX
         && !txn.may_change_a_key_twice();

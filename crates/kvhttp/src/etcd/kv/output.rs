@@ -10,7 +10,7 @@ use kvstore::store::nested::{BlockResult, StepResult};
 use kvstore::store::txn::Branch;
 use kvstore::store::{EntryRef, ReadError, Reading, Record, Selector, Unloaded, Work};
 
-use super::encode::protobuf_entry_bytes;
+use super::encode::{protobuf_entry_bytes, protobuf_response_bytes};
 use super::request::{keys, selector};
 use crate::etcd::work::drop_off_thread;
 use crate::pb::etcdserverpb::request_op::Request as Op;
@@ -42,6 +42,8 @@ pub(super) enum Output {
         header: Header,
         succeeded: bool,
         responses: Vec<Output>,
+        /// Their size in protobuf, which every enclosing transaction needs.
+        responses_bytes: usize,
     },
     /// A message of RangeStream, which contains a `Range`.
     StreamChunk(Box<Output>),
@@ -100,7 +102,9 @@ impl Output {
         let operations = if succeeded { &request.success } else { &request.failure };
         let operations = operations.iter().filter_map(|operation| operation.request.as_ref());
         let responses = operations.zip(result.steps).map(|(it, step)| Output::step(it, step, work));
-        Ok(Output::Txn { header, succeeded, responses: responses.collect::<Result<_, _>>()? })
+        let responses: Vec<Output> = responses.collect::<Result<_, _>>()?;
+        let responses_bytes = responses.iter().map(protobuf_response_bytes).sum();
+        Ok(Output::Txn { header, succeeded, responses, responses_bytes })
     }
 
     fn step(operation: &Op, result: StepResult<'_>, work: &mut Work) -> Result<Output, ReadError> {
@@ -132,7 +136,12 @@ impl Output {
                 Output::txn(header(Revision(0)), nested, result, work)?
             }
             // The assertion above excludes this.
-            _ => Output::Txn { header: None, succeeded: false, responses: Vec::new() },
+            _ => Output::Txn {
+                header: None,
+                succeeded: false,
+                responses: Vec::new(),
+                responses_bytes: 0,
+            },
         })
     }
 

@@ -127,6 +127,11 @@ pub(super) fn read_scope(txn: &NestedTxn) -> Scope {
 /// The keys whose previous values a transaction requests, in both branches at every depth.
 pub(super) fn previous_keys(txn: &TxnRequest) -> Vec<Keys> {
     let mut found = Vec::new();
+    add_previous_keys(txn, &mut found);
+    found
+}
+
+fn add_previous_keys(txn: &TxnRequest, found: &mut Vec<Keys>) {
     for operation in txn.success.iter().chain(&txn.failure).filter_map(|it| it.request.as_ref()) {
         match operation {
             Op::RequestRange(_) => {}
@@ -134,10 +139,9 @@ pub(super) fn previous_keys(txn: &TxnRequest) -> Vec<Keys> {
             Op::RequestDeleteRange(delete) => {
                 found.extend(delete.prev_kv.then(|| keys(&delete.key, &delete.range_end)));
             }
-            Op::RequestTxn(nested) => found.append(&mut previous_keys(nested)),
+            Op::RequestTxn(nested) => add_previous_keys(nested, found),
         }
     }
-    found
 }
 
 pub(in crate::etcd) fn translate_txn(

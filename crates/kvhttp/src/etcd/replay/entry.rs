@@ -3,6 +3,7 @@
 use bytes::Bytes;
 use prost::{Message, Oneof};
 
+use crate::etcd::DeepTxn;
 use crate::pb::etcdserverpb as pb;
 
 /// etcd's `InternalRaftRequest`.
@@ -40,7 +41,7 @@ pub(super) enum Body {
     #[prost(message, tag = "5")]
     DeleteRange(pb::DeleteRangeRequest),
     #[prost(message, tag = "6")]
-    Txn(pb::TxnRequest),
+    Txn(DeepTxn),
     #[prost(message, tag = "7")]
     Compaction(pb::CompactionRequest),
     #[prost(message, tag = "8")]

@@ -116,7 +116,7 @@ impl Logged {
             }
             Body::Put(it) => Some(Change::Keys(Op::RequestPut(it))),
             Body::DeleteRange(it) => Some(Change::Keys(Op::RequestDeleteRange(it))),
-            Body::Txn(it) => Some(Change::Keys(Op::RequestTxn(it))),
+            Body::Txn(it) => Some(Change::Keys(Op::RequestTxn(it.0))),
             Body::Compaction(it) => Some(Change::Compact(it.revision)),
             Body::LeaseGrant(it) => Some(Change::Grant(it)),
             Body::LeaseRevoke(it) => Some(Change::Revoke(it.id)),

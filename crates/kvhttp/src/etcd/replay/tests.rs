@@ -4,6 +4,7 @@
 use kvstore::store::{HistoryImport, ImportedState};
 
 use super::*;
+use crate::etcd::DeepTxn;
 use crate::pb::authpb;
 
 const OLD: Rules = Rules { is_current: false, ttl_min: Ttl(NonZeroU32::MIN) };
@@ -69,10 +70,18 @@ fn a_write_needs_its_permission_and_the_current_auth_revision() {
 #[test]
 fn a_request_that_only_some_releases_permit_is_not_guessed() {
     let (mut store, current) = with_auth();
-    let nested = || Body::Txn(txn(Op::RequestTxn(txn(Op::RequestPut(put("b"))))));
+    let nested = || Body::Txn(DeepTxn(txn(Op::RequestTxn(txn(Op::RequestPut(put("b")))))));
     assert_eq!(replay(&mut store, ("ana", current), nested(), OLD), Err(ReplayError::Ambiguous));
     assert_eq!(replay(&mut store, ("ana", current), nested(), CURRENT), Ok(()));
     assert_eq!(store.store().revision(), Revision(1));
+}
+
+#[test]
+fn a_deeply_nested_transaction_is_replayed() {
+    let (mut store, current) = with_auth();
+    let deep = (1..128).fold(txn(Op::RequestPut(put("b"))), |inner, _| txn(Op::RequestTxn(inner)));
+    assert_eq!(replay(&mut store, ("root", current), Body::Txn(DeepTxn(deep)), CURRENT), Ok(()));
+    assert_eq!(store.store().revision(), Revision(2));
 }
 
 #[test]

@@ -3,7 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
-use super::{Block, LARGE_ITEMS_MAX, NESTED_DEPTH_MAX, NESTED_ITEMS_MAX, NestedTxn, Step};
+use super::{
+    Block, LARGE_DEPTH_MAX, LARGE_ITEMS_MAX, NESTED_DEPTH_MAX, NESTED_ITEMS_MAX, NestedTxn, Step,
+};
 use crate::store::codec::DecodeError;
 use crate::store::command::{CommandLimits, Invalid, Undecodable, Words, check_size};
 use crate::store::txn::TXN_LIST_MAX;
@@ -40,6 +42,12 @@ impl NestedTxn {
             && self.item_count() <= NESTED_ITEMS_MAX
     }
 
+    /// Whether its blocks are nested shallowly enough for one log entry.
+    #[must_use]
+    pub fn is_shallow(&self) -> bool {
+        self.nested.len() < NESTED_DEPTH_MAX || self.check_references(NESTED_DEPTH_MAX).is_ok()
+    }
+
     /// The number of conditions and steps at all depths.
     #[must_use]
     pub fn item_count(&self) -> usize {
@@ -61,7 +69,7 @@ impl NestedTxn {
     /// # Errors
     /// [`Invalid::WrittenTwice`], or [`Invalid::Undecodable`] with the limit that is exceeded.
     pub fn check_structure(&self) -> Result<(), Invalid> {
-        self.check_tree().map_err(Undecodable::Body)?;
+        self.check_tree(LARGE_DEPTH_MAX).map_err(Undecodable::Body)?;
         self.check_writes(Conflicts::OfEtcd, |_| true)?;
         self.check_writes(Conflicts::All, |put| {
             matches!(put, Step::Put { value: None, .. } | Step::Put { lease: SetLease::Keep, .. })
@@ -73,15 +81,15 @@ impl NestedTxn {
         if !self.has_short_lists() {
             return Err(DecodeError::malformed("a transaction", "it has too many operations"));
         }
-        self.check_tree()
+        self.check_tree(NESTED_DEPTH_MAX)
     }
 
     /// Checks what every walk through the blocks relies on.
-    fn check_tree(&self) -> Result<(), DecodeError> {
-        self.check_references().map_err(|why| DecodeError::malformed("a transaction", why))
+    fn check_tree(&self, depth_max: usize) -> Result<(), DecodeError> {
+        self.check_references(depth_max).map_err(|why| DecodeError::malformed("a transaction", why))
     }
 
-    fn check_references(&self) -> Result<(), String> {
+    fn check_references(&self, depth_max: usize) -> Result<(), String> {
         let items = self.item_count();
         if items > LARGE_ITEMS_MAX {
             return Err(format!("it has {items} operations (limit {LARGE_ITEMS_MAX})"));
@@ -98,8 +106,8 @@ impl NestedTxn {
                 let inner = depths.get_mut(*position as usize).and_then(Option::take);
                 depth = depth.max(1 + inner.ok_or("a block is missing or referenced twice")?);
             }
-            if depth > NESTED_DEPTH_MAX {
-                return Err(format!("it is nested too deeply (limit {NESTED_DEPTH_MAX} levels)"));
+            if depth > depth_max {
+                return Err(format!("it is nested too deeply (limit {depth_max} levels)"));
             }
             if depths.len() < self.nested.len() {
                 depths.push(Some(depth));

@@ -33,8 +33,12 @@ pub const NESTED_ITEMS_MAX: usize = 8192;
 /// The same for a transaction that only reads, or is [uploaded](super::upload) in parts.
 pub const LARGE_ITEMS_MAX: usize = 300_000;
 
-/// The maximum number of blocks that enclose a step.
+/// The maximum number of blocks that enclose a step, in a transaction that is one log entry.
 pub const NESTED_DEPTH_MAX: usize = 32;
+
+/// The same for a transaction that only reads, or is uploaded. etcd's default for the length of a
+/// list allows this depth.
+pub const LARGE_DEPTH_MAX: usize = 129;
 
 /// The maximum number of keys that the conditions of a write may cover, from
 /// [`FeatureLevel::LARGE`](super::FeatureLevel::LARGE) on. Every later write waits for them.

@@ -3,7 +3,7 @@
 //! A server encodes such a transaction, proposes all but its last piece as [`UploadPart`]s, and
 //! then proposes a [`LargeTxn`] with the last piece. That entry joins the pieces and executes the
 //! transaction, so it is atomic like any other. No entry is large enough to delay a heartbeat, and
-//! the event loop never decodes the transaction. A transaction that
+//! the event loop never decodes the transaction. A transaction that is deeply nested or
 //! [may change a key twice](NestedTxn::may_change_a_key_twice) takes this path whatever its size.
 //!
 //! This file has the commands, and `table` keeps the parts until they are used.

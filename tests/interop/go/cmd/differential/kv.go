@@ -263,8 +263,8 @@ func (r *runner) txnAtOperationLimit() {
 		}
 		r.call("Txn", request)
 	}
-	deep := &pb.TxnRequest{}
-	for range pick(r, 10, nestingMax, 130, 300) - 1 {
+	deep := r.wideTxn(pick(r, 0, 1, 1, 1))
+	for range pick(r, 10, 33, 128, 129, 130, 300) - 1 {
 		deep = &pb.TxnRequest{Success: []*pb.RequestOp{requestOp(deep)}}
 	}
 	r.call("Txn", deep)

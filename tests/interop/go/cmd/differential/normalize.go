@@ -256,10 +256,6 @@ func separate(puts, deletes []*pb.RequestOp, siblings bool) {
 	}
 }
 
-// nestingMax is kvctl's limit for the levels of a transaction, including the outermost. etcd
-// allows 129, so the depths in between are not sent.
-const nestingMax = 32
-
 // avoidSortedChunks clears a sort target that comes without an order in a RangeStream over several
 // keys. etcd sorts each chunk and continues after its last key, so it repeats keys and miscounts.
 // kvctl returns the same result as Range.

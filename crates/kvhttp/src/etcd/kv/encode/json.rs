@@ -31,7 +31,7 @@ pub(super) fn write(output: Output, out: &mut Outline) {
             write_number("deleted", deleted, &mut out.text);
             write_array("prev_kvs", previous, out);
         }
-        Output::Txn { header, succeeded, responses } => {
+        Output::Txn { header, succeeded, responses, .. } => {
             write_header(header, &mut out.text);
             write_flag("succeeded", succeeded, &mut out.text);
             write_responses(responses, out);

@@ -16,6 +16,7 @@ use tokio::sync::OwnedSemaphorePermit;
 use tonic::Status;
 
 pub(in crate::etcd) use self::protobuf::entry_bytes as protobuf_entry_bytes;
+pub(super) use self::protobuf::response_bytes as protobuf_response_bytes;
 use super::output::{Entries, Output};
 use crate::etcd::errors;
 use crate::etcd::work::Held;

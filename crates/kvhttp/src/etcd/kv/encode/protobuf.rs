@@ -24,12 +24,16 @@ pub(super) fn message_bytes(output: &Output) -> usize {
         Output::Delete { header, deleted, previous } => {
             header_bytes(header) + number_bytes(*deleted) + previous.protobuf_bytes
         }
-        Output::Txn { header, succeeded, responses } => {
-            let responses = responses.iter().map(|it| field_bytes(field_bytes(message_bytes(it))));
-            header_bytes(header) + number_bytes((*succeeded).into()) + responses.sum::<usize>()
+        Output::Txn { header, succeeded, responses_bytes, .. } => {
+            header_bytes(header) + number_bytes((*succeeded).into()) + responses_bytes
         }
         Output::StreamChunk(range) => field_bytes(message_bytes(range)),
     }
+}
+
+/// The size of a response within a transaction, with its tags and lengths.
+pub(in crate::etcd::kv) fn response_bytes(response: &Output) -> usize {
+    field_bytes(field_bytes(message_bytes(response)))
 }
 
 pub(super) fn write(output: Output, out: &mut Outline) {
@@ -53,7 +57,7 @@ pub(super) fn write(output: Output, out: &mut Outline) {
             write_number(2, deleted, &mut out.text);
             out.push_list(3, previous);
         }
-        Output::Txn { header, succeeded, responses } => {
+        Output::Txn { header, succeeded, responses, .. } => {
             write_header(header, out);
             write_number(2, succeeded.into(), &mut out.text);
             for response in responses {
