@@ -3,6 +3,7 @@
 
 use kvstore::wire::handshake::Welcome;
 use kvstore::wire::{ClusterClaim, Role};
+use rcgen::ExtendedKeyUsagePurpose::ServerAuth;
 use rustls::version::{TLS12, TLS13};
 
 use crate::manual;
@@ -322,5 +323,34 @@ pub(crate) fn peers_and_the_http_address_can_have_their_own_ca() {
         let s1 = site.events(1);
         site.start(3);
         s1.expect("tls-rejected", &["the peer's certificate", cause]);
+    }
+}
+
+/// The check before an upgrade must report these CAs, or the upgraded servers elect no leader.
+pub(crate) fn the_configuration_check_warns_about_a_peer_ca_that_peers_would_reject() {
+    let site = Site::new(Network::loopback());
+    provision(&site, &Ca::new("clients"));
+    let table = "[tls.peer]\ncert = 'peer.crt'\nkey = 'peer.key'\nca = 'peer-ca.crt'\n";
+    site.reconfigure("[tls.client]", &format!("{table}[tls.client]"));
+    let flags = "--listen-peer-urls=https://10.0.0.1:2380 --peer-cert-file=peer.crt \
+                 --peer-key-file=peer.key --peer-trusted-ca-file=peer-ca.crt";
+    let checks = ["config check kv.toml --id s1".into(), format!("etcd {flags} --print-config")];
+
+    let mut for_servers_only = pki::authority("peers");
+    for_servers_only.extended_key_usages = vec![ServerAuth];
+    for (authority, cause) in [
+        (pki::authority("peers"), None),
+        (pki::expired(pki::authority("peers")), Some("which expired")),
+        (for_servers_only, Some("which does not allow client authentication")),
+    ] {
+        let (ca, _) = Ca::self_signed(authority);
+        install(&site, 1, "peer", &ca.issue(pki::server(&site.host(1))));
+        site.write(1, "peer-ca.crt", &ca.root);
+        for check in &checks {
+            let output = site.ok(&format!("ssh 10.0.0.1 kvctl {check} 2>&1"));
+            let warning = output.lines().find(|it| it.contains("reject this server as a peer"));
+            assert_eq!(warning.is_some(), cause.is_some(), "{check}: {output}");
+            assert!(warning.zip(cause).is_none_or(|(it, cause)| it.contains(cause)), "{output}");
+        }
     }
 }

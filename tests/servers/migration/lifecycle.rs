@@ -1,5 +1,6 @@
 //! How members that have etcd's flags enter and leave a cluster.
 
+use std::fs;
 use std::io::Write;
 use std::net::TcpListener;
 
@@ -62,6 +63,39 @@ fn a_removed_member_exits_whether_it_was_running_or_not() {
     }
     running.exits();
     all[1..].iter().for_each(|(_, flags)| machine.start(flags).exits());
+}
+
+#[test]
+fn a_member_is_replaced_after_only_its_member_directory_is_deleted() {
+    let (machine, all) = (Machine::new(), listed::<3>());
+    let [_first, _second, old] = all.each_ref().map(|it| machine.start(&it.1)).map(Member::ready);
+    let [(_, first), _, (peer, replaced)] = &all;
+    let status = || gateway(replaced).call("/v3/maintenance/status", &json!({}));
+    eventually("all members to vote", LIMIT, || (voters(first) == 3).then_some(()));
+    machine.kvctl(&format!("-e {peer} --timeout 60s set key value")).expect_code(0);
+    let old_id = status()["header"]["member_id"].take();
+    old.stop();
+
+    // An election can fail a change, or hide that it was committed.
+    let post = |call, request| gateway(first).post(&format!("/v3/cluster/member/{call}"), &request);
+    eventually("the removal", LIMIT, || {
+        post("remove", json!({ "ID": old_id }));
+        (voters(first) == 2).then_some(())
+    });
+    fs::remove_dir_all(machine.path().join("s2.etcd/member")).unwrap();
+    let urls = json!([format!("http://{peer}")]);
+    let added = eventually("the addition", LIMIT, || {
+        post("add", json!({ "peerURLs": urls }));
+        let (_, list) = post("list", json!({}));
+        list["members"].as_array()?.iter().find(|it| it["peerURLs"] == urls).cloned()
+    });
+
+    let _new = machine.start(&format!("{replaced} --initial-cluster-state=existing")).ready();
+    eventually("the new member to vote", LIMIT, || (voters(first) == 3).then_some(()));
+    let new_id = status()["header"]["member_id"].take();
+    assert!(new_id == added["ID"] && new_id != old_id, "{new_id}: {added}");
+    let get = machine.kvctl(&format!("-e {peer} --timeout 60s get --stale key")).expect_code(0);
+    assert_eq!(get.stdout.trim(), "value");
 }
 
 #[test]
