@@ -35,6 +35,12 @@ pub(crate) fn has_excess_history(store: &Store, config: &HistoryConfig, margin: 
     })
 }
 
+/// Whether the leader's disk can justify discarding the history. A low disk does so only soon after
+/// it was full, which the unit tests of that rule check.
+pub(super) fn may_need_space(leader: &LeaderState<'_>) -> bool {
+    leader.node.lacks_space() || leader.node.is_nearly_full() || leader.is_disk_low
+}
+
 /// Only one write may cross the quota, however many are in flight.
 pub(crate) fn check_bound(store: &Store, config: &HistoryConfig) -> Result<(), Broken> {
     match config.quota_bytes.filter(|quota| key_bytes(store) >= quota + WRITE_BYTES_MAX) {
@@ -73,9 +79,7 @@ impl QuotaChecks {
             self.compactions += 1;
             return Ok(false);
         }
-        // A low disk counts only soon after it was full, which the rule's unit tests check.
-        let needs_space =
-            leader.node.lacks_space() || leader.node.is_nearly_full() || leader.is_disk_low;
+        let needs_space = may_need_space(leader);
         let only_frees = leader.store.history_size().is_some_and(|it| revision <= it.compacted);
         if config.compaction == Compaction::Auto || needs_space || only_frees {
             return Ok(config.compaction == Compaction::Auto);

@@ -8,6 +8,7 @@ use kvstore::leader::maintenance::LeaderState;
 use kvstore::store::{Action, HistoryPosition, Keys, PageBudget, Revision};
 
 use super::Broken;
+use super::quota::may_need_space;
 
 /// A deleted key takes at least this much of the history.
 const DELETE_BYTES_MIN: u64 = 200;
@@ -56,7 +57,7 @@ impl Retention {
     ) -> Result<(), Broken> {
         let (current, size) = (leader.store.revision(), leader.store.history_size());
         let age = times.age(revision, leader.now);
-        let needs_space = leader.node.lacks_space() || leader.node.is_nearly_full();
+        let needs_space = may_need_space(leader);
         // A leader may begin a little below the limit of bytes.
         if size.is_some_and(|size| size.bytes > limits.bytes_max - limits.bytes_max / 16) {
             self.by_bytes += 1;
@@ -95,8 +96,7 @@ impl Retention {
         {
             return Ok(());
         }
-        let has_other_reason = leader.node.lacks_space()
-            || leader.node.is_nearly_full()
+        let has_other_reason = may_need_space(leader)
             || times.age(at, leader.now) >= Some(limits.age_max)
             || limits.revisions_max.is_some_and(|it| at.0 + it <= leader.store.revision().0);
         if first_kept <= revision {
