@@ -268,6 +268,7 @@ mod tests {
     use prost::{Message, Name};
 
     use super::*;
+    use crate::etcd::DeepTxn;
     use crate::pb::descriptor;
     use crate::pb::etcdserverpb::{RangeRequest, TxnRequest};
 
@@ -331,8 +332,7 @@ mod tests {
         let nested = |depth| {
             format!("{}{{}}{}", r#"{"success":[{"request_txn":"#.repeat(depth), "}]}".repeat(depth))
         };
-        let (txn, deepest) = (descriptor::<TxnRequest>().unwrap(), nested(DEPTH_MAX / 2));
-        assert!(to_protobuf(&txn, deepest.as_bytes()).is_ok());
+        assert!(parse::<DeepTxn>(&nested(DEPTH_MAX / 2)).is_ok());
         for json in [nested(3000), format!(r#"{{"success":[{}{{}}]}}"#, "{},".repeat(VALUES_MAX))] {
             let error = parse::<TxnRequest>(&json).unwrap_err();
             assert_eq!(error.message(), "etcdserver: too many operations in txn request");

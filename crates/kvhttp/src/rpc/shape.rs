@@ -120,10 +120,12 @@ pub(super) fn undecodable(cause: impl Display) -> Status {
 
 #[cfg(test)]
 mod tests {
+    use prost::Message;
     use prost::encoding::encode_varint;
     use tonic::Code;
 
     use super::*;
+    use crate::etcd::DeepTxn;
     use crate::pb::descriptor;
     use crate::pb::etcdserverpb::TxnRequest;
 
@@ -141,8 +143,9 @@ mod tests {
     }
 
     #[test]
-    fn the_depth_of_a_message_is_limited() {
-        assert!(check_txn(&nested(DEPTH_MAX / 2)).is_ok());
+    fn the_deepest_accepted_message_can_be_decoded() {
+        let deepest = nested(DEPTH_MAX / 2);
+        assert!(check_txn(&deepest).is_ok() && DeepTxn::decode(deepest.as_slice()).is_ok());
         let deeper = check_txn(&nested(DEPTH_MAX / 2 + 1)).unwrap_err();
         assert_eq!(deeper.message(), errors::too_many_ops().message());
         assert_eq!(check_txn(&nested(10_000)).unwrap_err().code(), Code::Internal);
