@@ -191,7 +191,8 @@ impl Node {
             Role::Follower(follower) => until(&follower.timer),
             Role::PreCandidate(campaign) | Role::Candidate(campaign) => until(&campaign.timer),
             Role::Leader(leader) => {
-                let news = leader.progress.values().any(|other| other.lacks_commit(self.commit));
+                let news = self.commit == self.log.last().index
+                    && leader.progress.values().any(|other| other.lacks_commit(self.commit));
                 let heartbeat =
                     self.config.heartbeat_ticks.saturating_sub(leader.heartbeat_elapsed);
                 let transfer = leader.transfer.as_ref();

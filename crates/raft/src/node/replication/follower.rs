@@ -21,6 +21,7 @@ pub(in crate::node) struct AppendRequest {
 impl Node {
     pub(in crate::node) fn on_append(&mut self, from: Member, received: AppendRequest) {
         self.follow(Some(from));
+        let is_commit_notice = self.is_commit_notice(&received);
         self.ack_heartbeat(from, received.heartbeat_seq);
         if self.snapshots.is_installing() {
             // The log is about to be replaced: nothing is appended or acknowledged.
@@ -38,6 +39,10 @@ impl Node {
             self.send(from, Message::AppendRejected { previous: previous.index, hint });
             return;
         }
+        if is_commit_notice {
+            self.commit_to(commit.min(previous.index));
+            return self.report_lag(from, None, commit);
+        }
         let next = entries.first().map(Entry::bytes);
         let entries = self.take_while_fits(entries);
         if let Some(bytes) = next.filter(|_| entries.is_empty()) {
@@ -51,6 +56,16 @@ impl Node {
             self.accept(from, verified, commit);
             self.report_lag(from, first_new, commit);
         }
+    }
+
+    /// Whether an append only raises the commit index. It needs no response, because its position
+    /// was acknowledged before. If that message was lost, the next heartbeat repeats it.
+    fn is_commit_notice(&self, append: &AppendRequest) -> bool {
+        let Role::Follower(follower) = &self.role else { return false };
+        append.entries.is_empty()
+            && append.commit > self.commit
+            && append.heartbeat_seq <= follower.seq_acked
+            && append.previous.index <= follower.verified
     }
 
     /// Reports that this server lacks committed entries, once, when the first of them arrives. An

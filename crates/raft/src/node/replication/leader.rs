@@ -14,8 +14,8 @@ use crate::node::{FetchPurpose, Node};
 pub(in crate::node) enum SendTrigger {
     /// Something happened.
     Event,
-    /// Time passed: followers that do not know the commit index are sent it now. Under load the
-    /// next entries carry it, and no message is sent for it alone.
+    /// Time passed, and all entries are committed: followers that do not know that are told now.
+    /// Under load, the next entries carry the commit index.
     Tick,
 }
 
@@ -39,7 +39,8 @@ impl Node {
         self.check_quorum();
         self.tick_transfer();
         self.tick_change();
-        self.replicate(SendTrigger::Tick);
+        let is_idle = self.commit == self.log.last().index;
+        self.replicate(if is_idle { SendTrigger::Tick } else { SendTrigger::Event });
     }
 
     /// Appends an entry of this leader's own term; the disk and the followers get it at the next
