@@ -184,7 +184,14 @@ impl Attachments {
                 uninterrupted(|| file.sync_data())?;
                 offset += piece.len() as u64;
             }
-            self.publish(&temporary, id)
+            // A comparison is several times as fast as a second hash.
+            let (mut unread, mut is_equal) = (content, true);
+            self.0.read_from_medium(&temporary, |piece| match unread.strip_prefix(piece) {
+                Some(rest) => unread = rest,
+                None => is_equal = false,
+            })?;
+            self.0.require_match(&temporary, is_equal && unread.is_empty())?;
+            self.give_name(&temporary, id)
         };
         // If this removal fails too, the next start removes the file.
         write().inspect_err(|_| drop(disk.remove(&temporary)))
@@ -193,6 +200,10 @@ impl Attachments {
     /// Verifies a synced file, and gives it the name of its content. It replaces a damaged copy.
     pub(super) fn publish(&self, temporary: &str, id: AttachmentId) -> io::Result<Attachment> {
         self.0.verify(temporary, id)?;
+        self.give_name(temporary, id)
+    }
+
+    fn give_name(&self, temporary: &str, id: AttachmentId) -> io::Result<Attachment> {
         let mut handles = self.0.lock();
         let attachment = self.handle(&mut handles, id);
         self.0.disk.rename(temporary, &attachment.0.name)?;
@@ -325,20 +336,30 @@ impl Directory {
         format!("{}.writing", self.temporary_count.fetch_add(1, Relaxed))
     }
 
-    /// Checks that a file has this content, on the medium and not only in the page cache.
+    /// Checks that a file has this content.
     fn verify(&self, name: &str, id: AttachmentId) -> io::Result<()> {
+        let (mut hasher, mut hash) = (blake3::Hasher::new(), [0; 16]);
+        self.read_from_medium(name, |piece| _ = hasher.update(piece))?;
+        hasher.finalize_xof().fill(&mut hash);
+        self.require_match(name, AttachmentId { hash, bytes: hasher.count() } == id)
+    }
+
+    /// Reads a whole file in pieces, from the medium and not from the page cache.
+    fn read_from_medium(&self, name: &str, mut take: impl FnMut(&[u8])) -> io::Result<()> {
         let file = self.disk.open(name)?;
         // Nothing is lost if the cache stays.
         let _ = file.drop_cache();
-        let (bytes, mut hash) = (file.len()?, [0; 16]);
-        let (mut hasher, mut buffer) = (blake3::Hasher::new(), Vec::new());
+        let (bytes, mut buffer) = (file.len()?, Vec::new());
         for offset in (0..bytes).step_by(to_size(READ_BYTES)) {
             buffer.resize(to_size(READ_BYTES.min(bytes - offset)), 0);
             read_exact_at(file.as_ref(), &mut buffer, offset)?;
-            hasher.update(&buffer);
+            take(&buffer);
         }
-        hasher.finalize_xof().fill(&mut hash);
-        if (AttachmentId { hash, bytes }) == id {
+        Ok(())
+    }
+
+    fn require_match(&self, name: &str, is_match: bool) -> io::Result<()> {
+        if is_match {
             return Ok(());
         }
         let what = format!("{}: hash mismatch", self.disk.path(name));
