@@ -2,9 +2,10 @@
 //! and do not wait for an election timeout. The figures are printed and gate nothing:
 //! `FAILOVER_ROUNDS=20 cargo test --release -p verify --test servers recovery:: -- --nocapture`.
 
+use std::net::TcpStream;
 use std::time::Duration;
 
-use verify::cluster::Cluster;
+use verify::cluster::{Cluster, Settings};
 use verify::gap::{measure, percentile};
 
 const KVCTL: &str = env!("CARGO_BIN_EXE_kvctl-under-test");
@@ -53,4 +54,34 @@ fn a_leader_that_comes_back_at_once_is_another_one_and_is_not_waited_for() {
     cluster.server(&follower).events().wait_for_event("leader-gone", LIMIT);
     cluster.kvctl(&["set", "after", "1"]).expect_code(0);
     cluster.wait_until_level(LIMIT);
+}
+
+/// Freezes the leader, and returns whether a follower found it gone before the next election.
+fn is_found_gone(after_freeze: impl FnOnce(&Cluster, &str)) -> bool {
+    let extra = "[raft]\nelection = \"8s..10s\"".to_owned();
+    let mut cluster = Cluster::with(KVCTL, &Settings { extra, ..Settings::default() });
+    cluster.start_all();
+    cluster.kvctl(&["set", "before", "1", "--timeout", "60s"]).expect_code(0);
+    cluster.wait_until_level(LIMIT);
+    let leader = cluster.leader();
+    cluster.server(&leader).pause();
+    after_freeze(&cluster, &leader);
+    let others = || cluster.servers().iter().filter(|server| server.id() != leader);
+    let follower = others().next().unwrap().address();
+    cluster.kvctl_at(follower, &["set", "after", "1", "--timeout", "60s"]).expect_code(0);
+    others().flat_map(|it| it.events().lines()).any(|line| line.contains("\"leader-gone\""))
+}
+
+#[test]
+fn a_frozen_leader_gets_its_whole_election_timeout() {
+    assert!(!is_found_gone(|_, _| {}));
+}
+
+#[test]
+fn an_unreachable_leader_is_replaced_before_the_election_timeout() {
+    assert!(is_found_gone(|cluster, leader| {
+        // With a full listen queue, the kernel ignores new connections, as a lost machine does.
+        let address = cluster.server(leader).address().into();
+        while TcpStream::connect_timeout(&address, Duration::from_millis(500)).is_ok() {}
+    }));
 }

@@ -390,9 +390,11 @@ impl World {
         life: u64,
         term: Term,
     ) -> Result<(), Broken> {
-        let is_open =
-            !self.network.is_cut((server, leader)) && !self.network.is_cut((leader, server));
-        if !is_open || self.is_alive(leader, life) {
+        let is_gone = match [(server, leader), (leader, server)].map(|it| self.network.is_cut(it)) {
+            [false, false] => !self.is_alive(leader, life),
+            [is_cut, is_cut_back] => is_cut && is_cut_back,
+        };
+        if !is_gone {
             return Ok(());
         }
         let gone = self.servers[leader].member();

@@ -23,7 +23,7 @@ pub(super) enum Happening {
     /// A server finds out whether the other side of a connection that it has accepted, and that
     /// has this number, is who it says.
     Prove { way: ConnectionKey, number: u64 },
-    /// A server finds out whether the process that led it still lives.
+    /// A server finds out whether the process that led it still lives, and can be reached.
     Suspect { server: usize, leader: usize, life: u64, term: Term },
     /// Long work is done.
     Job { server: usize, life: u64, job: u64 },

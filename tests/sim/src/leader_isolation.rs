@@ -5,7 +5,7 @@
 use kvstore::store::command::Command;
 use kvstore::store::{Condition, Operation};
 use raft::driver::Input;
-use raft::node::Payload;
+use raft::node::{Node, Payload};
 use raft::replica::Token;
 
 use crate::check::Broken;
@@ -70,10 +70,16 @@ impl World {
 
     /// A leader is cut off from all but a friend.
     fn cut_off(&mut self, leader: usize, friend: Option<usize>, cut: Cut, lasts: u64) {
+        let (life, term) = (self.servers[leader].life, self.servers[leader].node().map(Node::term));
         for other in self.others(leader).filter(|other| Some(*other) != friend) {
             self.cut((leader, other), lasts);
             if cut == Cut::Apart {
                 self.cut((other, leader), lasts);
+            }
+            // In half of the cases, a proxy hides that the leader is unreachable.
+            if let Some(term) = term.filter(|_| lasts.is_multiple_of(2)) {
+                let suspect = Happening::Suspect { server: other, leader, life, term };
+                self.plan_in(ELECTION_MICROS / 2, suspect);
             }
         }
     }

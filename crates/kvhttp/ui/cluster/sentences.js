@@ -45,7 +45,7 @@ const ELECTIONS = {
     it.leader ? ["follower", `${it.server} follows ${it.leader} in term ${it.term}`] : undefined,
   "leader-gone": (it) => [
     "failure",
-    `${it.server} noticed that ${it.leader}, the leader of term ${it.term}, has exited`,
+    `${it.server} noticed that ${it.leader}, the leader of term ${it.term}, is gone`,
   ],
   "steps-down": (it) => [
     "leader",

@@ -139,6 +139,7 @@ impl EventLoop {
             }
         };
         let deadline = self.service.next_deadline().map_or(deadline, |it| it.min(deadline));
+        server.check_leader_silence();
         server.meter.on_sleep(deadline);
         Ok(server.local.started + deadline)
     }

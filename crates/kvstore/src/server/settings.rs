@@ -184,6 +184,10 @@ impl Settings {
         self.initial_address = address;
     }
 
+    pub(super) fn election_timeout_min(&self) -> Duration {
+        Duration::from_millis(self.timing.election_min_ms.into())
+    }
+
     /// The longest that a server waits before it asks for votes.
     pub(super) fn election_timeout_max(&self) -> Duration {
         Duration::from_millis(self.timing.election_max_ms.into())

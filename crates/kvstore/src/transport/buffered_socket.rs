@@ -110,6 +110,11 @@ impl BufferedSocket {
         Ok(rustix::net::shutdown(&self.socket, rustix::net::Shutdown::Write)?)
     }
 
+    #[cfg(feature = "server")]
+    pub(crate) fn remote_address(&self) -> io::Result<std::net::SocketAddr> {
+        self.socket.peer_addr()
+    }
+
     fn end_tls(&self) {
         if let Some(tls) = &self.tls {
             tls.borrow_mut().end_writing(&self.socket);

@@ -111,7 +111,7 @@ pub(super) fn became_follower(term: Term, leader: Option<NodeId>, timeout: Durat
 pub(super) fn leader_crashed(leader: NodeId, term: Term) -> Record {
     event("leader-gone").field("leader", leader).field("term", term).line(
         "leader gone",
-        format!("the process of {leader}, the leader of term {term}, has exited"),
+        format!("{leader}, the leader of term {term}, has exited or is unreachable"),
     )
 }
 

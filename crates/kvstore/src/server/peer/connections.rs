@@ -198,7 +198,7 @@ impl PeerConnections {
     }
 
     /// The open connection that leads to exactly this member.
-    fn to_member(&self, member: Member) -> Option<&Rc<PeerConnection>> {
+    pub(super) fn to_member(&self, member: Member) -> Option<&Rc<PeerConnection>> {
         self.connections.values().find(|connection| connection.leads_to(member))
     }
 

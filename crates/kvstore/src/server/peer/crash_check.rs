@@ -5,6 +5,8 @@
 use std::time::Duration;
 
 use raft::driver::Input;
+use raft::node::{Member, Term};
+use tokio::time::Instant;
 
 use super::Peers;
 use super::connections::LeaderCrashCheck;
@@ -66,9 +68,8 @@ impl Peers {
 }
 
 impl Server {
-    /// A dial has told: the process that led that term is gone.
-    pub(super) fn on_leader_crashed(&mut self, check: LeaderCrashCheck) {
-        let LeaderCrashCheck { leader, term, since, .. } = check;
+    /// The leader of this term has exited or is unreachable. Its last sign of life was at `since`.
+    pub(super) fn on_leader_gone(&mut self, (leader, term): (Member, Term), since: Instant) {
         self.failover.on_leader_crashed(since);
         self.inbox.push(Input::LeaderCrashed(leader, term));
         self.inbox.wake();

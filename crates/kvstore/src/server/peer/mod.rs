@@ -9,6 +9,7 @@
 //! - `verify.rs` dials a server that has connected, before its messages count.
 //! - `join.rs` is how a server is added to a cluster, on both sides.
 //! - `crash_check.rs` finds out whether a leader that hung up has crashed.
+//! - `reachability.rs` finds out whether the machine of a silent leader is gone.
 //! - `other_program.rs` tells other programs apart that listen where a server should.
 //! - `rollback.rs` is what happens when others report that this server's directory is an older
 //!   copy.
@@ -32,6 +33,7 @@ mod other_program;
 pub(super) mod outbound;
 mod overview;
 mod own_address;
+pub(super) mod reachability;
 pub(super) mod relocate;
 mod relocation;
 pub(super) mod repair;
@@ -89,6 +91,8 @@ pub(super) struct Peers {
     has_forwarded: bool,
     /// There may be other servers to connect to.
     members_changed: Rc<Notify>,
+    /// The leader's machine should be probed.
+    leader_is_silent: Rc<Notify>,
 }
 
 impl Peers {

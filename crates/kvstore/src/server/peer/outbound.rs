@@ -96,7 +96,7 @@ async fn run(server: SharedServer, connection: Rc<PeerConnection>) {
         let verdict = check.map(|check| check.evaluate(&result));
         match (verdict, check) {
             (Some(CrashCheckResult::Crashed), Some(check)) => {
-                server.borrow_mut().on_leader_crashed(check);
+                server.borrow_mut().on_leader_gone((check.leader, check.term), check.since);
             }
             (Some(CrashCheckResult::RetrySoon), Some(check))
                 if connection.crash_check.get().is_none() =>

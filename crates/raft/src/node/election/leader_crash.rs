@@ -4,7 +4,7 @@
 //! A missing heartbeat proves nothing, and neither does a lost connection. But the kernel closes
 //! the connections of a process that ends. If a dial is refused afterwards, or a later start of the
 //! same server answers, this leader sends nothing more in its term. The caller of the node finds
-//! that out.
+//! that out. It may also report a leader whose machine no longer accepts connections.
 
 use crate::node::Node;
 use crate::node::events::Event;
@@ -15,9 +15,8 @@ use crate::node::types::{Member, Term};
 const FAST_RETRY_HEARTBEATS_MAX: u32 = 3;
 
 impl Node {
-    /// The process that led `term` as `leader` has ended: its connection was closed, and a dial was
-    /// refused or answered by another start of that server. After a connection that merely broke,
-    /// or while the same start still answers, this must not be called.
+    /// The process that led `term` as `leader` has ended or is unreachable. A connection that broke
+    /// is not enough evidence. A wrong report is safe, but can cause a needless election.
     ///
     /// This server drops that leader, and asks for pre-votes after a random part of a heartbeat:
     /// followers that all asked at once would split the vote. Voters that do not know of the crash
