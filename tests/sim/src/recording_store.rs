@@ -1,11 +1,13 @@
 //! The store, watched: what it applies is noted until somebody asks.
 
+use std::borrow::Cow;
 use std::io::{self, Read, Write};
 use std::sync::Mutex;
 
 use bytes::Bytes;
 use kvstore::service::{BackgroundCommand, Machine};
-use kvstore::store::{Applied, Store, StoreLimits, WriteResult};
+use kvstore::store::compression::expand;
+use kvstore::store::{Applied, FeatureLevel, Store, StoreLimits, WriteResult};
 use model::Verdict;
 use raft::node::Index;
 use raft::storage::{Attachment, Attachments};
@@ -23,6 +25,16 @@ pub(super) struct AppliedCommand {
     pub(super) index: Index,
     pub(super) command: Bytes,
     pub(super) reply: Verdict,
+}
+
+impl AppliedCommand {
+    fn new(index: Index, entry: &Bytes, reply: WriteResult) -> AppliedCommand {
+        let command = match expand(entry).expect("the store has decoded it") {
+            Cow::Borrowed(_) => entry.clone(),
+            Cow::Owned(command) => command.into(),
+        };
+        AppliedCommand { index, command, reply: Applied::from_result(reply) }
+    }
 }
 
 /// The result in a response of the service, which is never an error of users and permissions.
@@ -90,11 +102,7 @@ impl SlowCommand<RecordingStore> for BackgroundCommand {
         let reply = self.finish(&mut store.machine);
         let (index, command) = self.entry();
         let recording = store.recording.get_mut().expect("nobody panics with it");
-        recording.commands.push(AppliedCommand {
-            index,
-            command: command.clone(),
-            reply: Applied::from_result(reply),
-        });
+        recording.commands.push(AppliedCommand::new(index, command, reply));
         recording.slow_commands += 1;
         reply
     }
@@ -109,8 +117,7 @@ impl StateMachine for RecordingStore {
 
     fn apply(&mut self, index: Index, command: &Bytes) -> Result<WriteResult, Undecodable> {
         let reply = StateMachine::apply(&mut self.machine, index, command)?;
-        let applied =
-            AppliedCommand { index, command: command.clone(), reply: Applied::from_result(reply) };
+        let applied = AppliedCommand::new(index, command, reply);
         self.recording.get_mut().expect("nobody panics with it").commands.push(applied);
         Ok(reply)
     }
@@ -128,13 +135,16 @@ impl StateMachine for RecordingStore {
         let mut answered = commands.iter();
         let slow = self.machine.apply_within(work_max, commands.iter().copied(), |reply| {
             let (index, command) = answered.next().expect("each command is answered once");
-            applied_log.push(AppliedCommand {
-                index: *index,
-                command: Bytes::clone(command),
-                reply: Applied::from_result(reply),
-            });
+            applied_log.push(AppliedCommand::new(*index, command, reply));
             answer(reply);
         })?;
+        let is_compressed =
+            |(_, entry): &(Index, &Bytes)| matches!(expand(entry), Ok(Cow::Owned(_)));
+        let applied = &commands[..commands.len() - answered.len()];
+        assert!(
+            self.store().level() >= FeatureLevel::LARGE || !applied.iter().any(is_compressed),
+            "an earlier release cannot read a compressed entry"
+        );
         Ok(slow.map(|command| Box::new(command) as _))
     }
 

@@ -12,6 +12,7 @@ use kvstore::leader::maintenance::Maintenance;
 use kvstore::peer_identity::{KnownPeers, LocalServer};
 use kvstore::service::{Service, ServiceOptions};
 use kvstore::store::command::CommandLimits;
+use kvstore::store::compression::Compression;
 use kvstore::store::{FeatureLevel, Store, View};
 use kvstore::wire::handshake::Timing;
 use raft::bootstrap::{
@@ -221,6 +222,10 @@ impl Process {
                 election_timeout: Duration::from_millis(TIMING.election_max_ms.into()),
                 limits: CommandLimits::default(),
                 nonce,
+                compression: match nonce % 3 {
+                    0 => Compression::Always,
+                    _ => Compression::IfWorthwhile,
+                },
             }),
             reads_answered: 0,
             scans: BTreeMap::new(),

@@ -48,8 +48,11 @@ impl SlowCommand<Machine> for BackgroundCommand {
             let is_temporary = |error: &io::Error| is_no_space(error) || is_exhaustion(error);
             self.flush_error = files.flush().err().filter(|error| !is_temporary(error));
         }
-        let (command, mut store) = (LogCommand::from_bytes(&self.command).ok(), self.store.clone());
-        self.reply = command.map(|it| store.apply_decoded(self.index.0, &it, &TreePath::default()));
+        let mut store = self.store.clone();
+        let reply = LogCommand::with_entry(&self.command, |command| {
+            store.apply_decoded(self.index.0, command, &TreePath::default())
+        });
+        self.reply = reply.ok();
         self.attempts_left = self.attempts_left.saturating_sub(1);
         match (&self.reply, files) {
             (Some(Ok(_)), _) => self.store = store,
@@ -72,11 +75,12 @@ impl SlowCommand<Machine> for BackgroundCommand {
 
     fn finish(&mut self, machine: &mut Machine) -> WriteResult {
         let reply = self.reply.take().and_then(Result::ok);
-        let done = LogCommand::from_bytes(&self.command).ok().zip(reply);
+        let done = reply.filter(|reply| {
+            let swap = |it: &LogCommand<'_>| machine.swap_store(&mut self.store, it, *reply);
+            LogCommand::with_entry(&self.command, swap).is_ok()
+        });
         assert!(done.is_some(), "a background command was decoded before, and has run");
-        let Some((command, reply)) = done else { return Ok(WriteOutcome::Recorded) };
-        machine.swap_store(&mut self.store, &command, reply);
-        reply
+        done.unwrap_or(Ok(WriteOutcome::Recorded))
     }
 }
 

@@ -20,6 +20,7 @@ use raft::{StateMachine, Undecodable};
 #[cfg(feature = "server")]
 pub(crate) use self::checkpoint::load_saved_store;
 pub use self::checkpoint::read_saved_state;
+use crate::store::compression::expand;
 use crate::store::{
     Applied, FeatureLevel, ImportedState, KeyVersion, LoadError, LogCommand, PREFETCHED_MAX,
     RECORD_BYTES_MAX, SnapshotCounter, SnapshotLoader, SnapshotSummary, Store, TreePath,
@@ -89,7 +90,7 @@ impl StateMachine for Store {
     }
 
     fn gives_space_back(command: &Bytes) -> bool {
-        LogCommand::from_bytes(command).is_ok_and(|command| command.mutation.gives_space_back())
+        LogCommand::with_entry(command, |it| it.mutation.gives_space_back()) == Ok(true)
     }
 
     fn restore(input: &mut dyn Read) -> io::Result<Store> {
@@ -163,19 +164,23 @@ pub(crate) fn apply_prefetched<'a>(
     mut apply: impl FnMut(
         &mut Store,
         Committed<'a>,
-        &LogCommand<'a>,
+        &LogCommand<'_>,
         &TreePath,
     ) -> Result<ControlFlow<()>, LoadError>,
 ) -> Result<(), Undecodable> {
-    // It is filled in place, because moving it would copy its whole capacity.
-    let mut portion = ArrayVec::<_, PREFETCHED_MAX>::new();
     loop {
-        portion.clear();
+        // Both are filled in place, because moving them would copy their whole capacity.
+        let mut expanded = ArrayVec::<_, PREFETCHED_MAX>::new();
+        let mut portion = ArrayVec::<_, PREFETCHED_MAX>::new();
         for entry in commands.by_ref().take(PREFETCHED_MAX) {
-            portion.push((entry, LogCommand::from_bytes(entry.1)));
+            expanded.push((entry, expand(entry.1)));
         }
-        if portion.is_empty() {
+        if expanded.is_empty() {
             return Ok(());
+        }
+        for (entry, command) in &expanded {
+            let command = command.as_deref().map_err(Clone::clone);
+            portion.push((*entry, command.and_then(LogCommand::from_bytes)));
         }
         LogCommand::digest_together(portion.iter_mut().filter_map(|(_, it)| it.as_mut().ok()));
         let paths = store.prefetch(portion.iter().map(|(_, decoded)| decoded.as_ref().ok()));

@@ -202,9 +202,10 @@ impl StateMachine for Machine {
     const TEST_SNAPSHOTS: bool = Store::TEST_SNAPSHOTS;
 
     fn apply(&mut self, index: Index, command: &Bytes) -> Result<WriteResult, Undecodable> {
-        let decoded = LogCommand::from_bytes(command);
-        let decoded = decoded.map_err(|error| super::undecodable(index, &error))?;
-        let applied = self.observer.apply(&mut self.store, index, &decoded, &TreePath::default());
+        let applied = LogCommand::with_entry(command, |command| {
+            self.observer.apply(&mut self.store, index, command, &TreePath::default())
+        });
+        let applied = applied.map_err(|error| super::undecodable(index, &error))?;
         applied.map_err(|error| super::undecodable(index, &error))
     }
 

@@ -137,6 +137,7 @@ use self::state::{Server, SharedServer};
 use self::tls::ServerTls;
 use crate::frontend::{HttpFrontEnd, PoolOptions, WorkerPool};
 use crate::service::{Service, ServiceOptions};
+use crate::store::compression::Compression;
 
 /// The time that requests in flight have to finish when the server shuts down.
 const STOP_TIMEOUT: Duration = Duration::from_secs(3);
@@ -250,6 +251,7 @@ fn start_workers(
         election_timeout: settings.election_timeout_max(),
         limits: settings.config.limits.command,
         nonce: getrandom::u64()?,
+        compression: Compression::IfWorthwhile,
     });
     service.advertise(settings.attributes());
     let timer = LoopTimer::new(wake);

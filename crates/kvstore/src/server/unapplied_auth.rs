@@ -53,5 +53,5 @@ impl UnappliedAuth {
 }
 
 fn changes_auth(command: &[u8]) -> bool {
-    LogCommand::from_bytes(command).is_ok_and(|it| matches!(it.mutation, Mutation::Auth(_)))
+    LogCommand::with_entry(command, |it| matches!(it.mutation, Mutation::Auth(_))) == Ok(true)
 }

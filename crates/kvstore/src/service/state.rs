@@ -20,6 +20,7 @@ use super::response::{Response, ResponseBody};
 use super::table::{Origin, RequestTable};
 use crate::leader::maintenance::has_applied_own_term;
 use crate::store::command::CommandLimits;
+use crate::store::compression::Compression;
 use crate::store::{Revision, Store, View};
 
 /// The settings of a service.
@@ -31,6 +32,8 @@ pub struct ServiceOptions {
     pub limits: CommandLimits,
     /// A random number that is new at each start. It names forwarded requests and their sessions.
     pub nonce: u64,
+    /// Which commands are compressed while this server leads.
+    pub compression: Compression,
 }
 
 /// Everything about the Raft node that a waiting request can be waiting for.

@@ -7,9 +7,11 @@
 //! The operation comes last, so that its bytes can be digested where they lie: a retry carries
 //! the same operation behind another tag. Version 2 has an [`Action`] in its place, and
 //! version 3 an `Extension`. Version 4 is an `Envelope` around one of them, with its caller.
+//! Version 5 is a compressed log entry, which must be expanded before it is decoded.
 
 use super::action::Action;
 use super::auth::{ENVELOPE_VERSION, Envelope};
+use super::compression::{COMPRESSED_VERSION, expand};
 use super::extension::Extension;
 use super::level::FeatureLevel;
 use super::mutation::{Class, Mutation};
@@ -113,7 +115,7 @@ pub enum Undecodable {
     /// Another encoding than this build knows.
     #[error(
         "unsupported command version {version}; this build supports versions up to \
-         {ENVELOPE_VERSION}"
+         {COMPRESSED_VERSION}"
     )]
     Version {
         /// The version of the command.
@@ -345,7 +347,12 @@ impl<'a> EncodedCommand<'a> {
         };
         let (&version, rest) = input.split_first().ok_or(Undecodable::Empty)?;
         if !(COMMAND_VERSION..=EXTENSION_VERSION).contains(&version) {
-            return Err(Undecodable::Version { version });
+            return Err(match version {
+                COMPRESSED_VERSION => {
+                    DecodeError::malformed("a command", "it is compressed").into()
+                }
+                _ => Undecodable::Version { version },
+            });
         }
         let (session, body_bytes) = codec::take("a command", rest)?;
         let body = match version {
@@ -502,12 +509,14 @@ impl Operation<'_> {
 
 /// A command in the words of the shell, as a log shows it: `set ana 4`.
 pub fn describe(input: &[u8]) -> String {
-    match EncodedCommand::from_bytes(input).map(|decoded| decoded.body) {
-        Ok(EncodedBody::Operation(operation)) => operation.to_string(),
-        Ok(EncodedBody::Action(action)) => action.to_string(),
-        Ok(EncodedBody::Extension(extension)) => extension.to_string(),
-        Err(error) => format!("undecodable: {error}"),
-    }
+    let text = expand(input).and_then(|command| {
+        Ok(match EncodedCommand::from_bytes(&command)?.body {
+            EncodedBody::Operation(operation) => operation.to_string(),
+            EncodedBody::Action(action) => action.to_string(),
+            EncodedBody::Extension(extension) => extension.to_string(),
+        })
+    });
+    text.unwrap_or_else(|error| format!("undecodable: {error}"))
 }
 
 impl fmt::Display for Operation<'_> {

@@ -60,8 +60,9 @@ impl Store {
     /// reports that as an undecodable command, and the store must be discarded.
     #[doc(hidden)]
     pub fn execute(&mut self, index: u64, command: &Bytes) -> Result<WriteResult, Undecodable> {
-        let command = LogCommand::from_bytes(command)?;
-        let applied = self.apply_decoded(index, &command, &TreePath::default());
+        let applied = LogCommand::with_entry(command, |command| {
+            self.apply_decoded(index, command, &TreePath::default())
+        })?;
         Ok(applied.map_err(|error| DecodeError::malformed("a stored value", error))?)
     }
 

@@ -16,6 +16,8 @@ mod alarm;
 pub mod auth;
 pub(crate) mod codec;
 pub mod command;
+#[doc(hidden)]
+pub mod compression;
 mod extension;
 mod fence;
 mod lease;

@@ -118,7 +118,18 @@ pub enum Class {
 }
 
 impl<'a> LogCommand<'a> {
-    /// Decodes a log entry.
+    /// Expands and decodes a log entry, and passes its command to `read`.
+    ///
+    /// # Errors
+    /// This program cannot apply the entry.
+    pub fn with_entry<T>(
+        entry: &[u8],
+        read: impl FnOnce(&LogCommand<'_>) -> T,
+    ) -> Result<T, Undecodable> {
+        Ok(read(&LogCommand::from_bytes(&super::compression::expand(entry)?)?))
+    }
+
+    /// Decodes a command that is not compressed.
     ///
     /// # Errors
     /// This program cannot apply the entry.

@@ -218,8 +218,8 @@ fn names(ids: &[NodeId]) -> String {
 
 fn is_from_client(entry: &Entry) -> bool {
     entry.kind == EntryKind::Command
-        && LogCommand::from_bytes(&entry.payload.bytes)
-            .is_ok_and(|it| it.mutation.class() != Class::Maintenance)
+        && LogCommand::with_entry(&entry.payload.bytes, |it| it.mutation.class())
+            .is_ok_and(|class| class != Class::Maintenance)
 }
 
 fn appended(Entry { index, term, payload, .. }: &Entry) -> Record {

@@ -39,7 +39,8 @@ fn a_command_that_is_not_understood_changes_nothing() {
     let hash = log.store.hash();
     for (bytes, why) in [
         (&b""[..], "the command is empty"),
-        (b"\x05\x00", "unsupported command version 5; this build supports versions up to 4"),
+        (b"\x05\x00", "the body of a command is malformed: it cannot be decompressed"),
+        (b"\x06\x00", "unsupported command version 6; this build supports versions up to 5"),
         (b"\x02\x00\x00\x09", "the body of a command is malformed: this build does not support"),
         (b"\x01\x00\x07", "the body of a command is malformed"),
         (b"\x01\x00\x02\x01a!", "1 unexpected bytes after a command"),

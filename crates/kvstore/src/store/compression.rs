@@ -1,0 +1,155 @@
+//! Compressed log entries, which a leader writes from feature level 4 on.
+//!
+//! ```text
+//! u8 version (5) | u32 length of the command | u32 length of the block | LZ4 block | zeros
+//! ```
+//!
+//! The numbers are little-endian. The command has one of the other versions. No client can submit
+//! a compressed command.
+
+use std::borrow::Cow;
+
+use bytes::Bytes;
+
+use super::codec::DecodeError;
+use super::command::Undecodable;
+
+/// The first byte of a compressed command.
+pub(super) const COMPRESSED_VERSION: u8 = 5;
+
+const HEADER_BYTES: usize = 9;
+
+/// The log writes whole sectors, so a shorter command has little to gain.
+const COMMAND_BYTES_MIN: usize = 1024;
+
+/// An entry is padded until its command is at most this many times as long. Raft limits the work of
+/// a turn and of a restart by the size of the entries, so that size has to stay meaningful.
+const EXPANSION_MAX: usize = 4;
+
+/// Which commands a leader compresses.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Compression {
+    /// Large commands that become at least an eighth shorter.
+    IfWorthwhile,
+    /// All commands, so that a test with small values has compressed entries.
+    Always,
+}
+
+impl Compression {
+    /// Returns the log entry for a command.
+    #[inline]
+    #[must_use]
+    pub fn entry_for(self, command: Bytes) -> Bytes {
+        match self {
+            Compression::IfWorthwhile if command.len() < COMMAND_BYTES_MIN => command,
+            Compression::IfWorthwhile => {
+                compress(&command, command.len() / 8 * 7).unwrap_or(command)
+            }
+            Compression::Always => compress(&command, usize::MAX).unwrap_or(command),
+        }
+    }
+}
+
+fn compress(command: &[u8], bytes_max: usize) -> Option<Bytes> {
+    let mut buffer =
+        vec![0; HEADER_BYTES + lz4_flex::block::get_maximum_output_size(command.len())];
+    let (header, block) = buffer.split_first_chunk_mut::<HEADER_BYTES>()?;
+    let block_bytes = lz4_flex::block::compress_into(command, block).ok()?;
+    let [a, b, c, d] = u32::try_from(command.len()).ok()?.to_le_bytes();
+    let [e, f, g, h] = u32::try_from(block_bytes).ok()?.to_le_bytes();
+    *header = [COMPRESSED_VERSION, a, b, c, d, e, f, g, h];
+    // The encoder may have written beyond the end of the block.
+    let padding = command.len().div_ceil(EXPANSION_MAX).saturating_sub(HEADER_BYTES + block_bytes);
+    block.get_mut(block_bytes..block_bytes + padding)?.fill(0);
+    let entry = buffer.get(..HEADER_BYTES + block_bytes + padding)?;
+    // The log keeps the entry in memory, so it must not hold the whole buffer.
+    (entry.len() <= bytes_max).then(|| Bytes::copy_from_slice(entry))
+}
+
+/// Returns the command of a log entry.
+///
+/// # Errors
+/// The entry is compressed and malformed.
+#[inline]
+pub fn expand(entry: &[u8]) -> Result<Cow<'_, [u8]>, Undecodable> {
+    if entry.first() != Some(&COMPRESSED_VERSION) {
+        return Ok(Cow::Borrowed(entry));
+    }
+    let malformed = || DecodeError::malformed("a command", "it cannot be decompressed");
+    Ok(Cow::Owned(decompress(entry).ok_or_else(malformed)?))
+}
+
+#[inline(never)]
+fn decompress(entry: &[u8]) -> Option<Vec<u8>> {
+    let (&[_, a, b, c, d, e, f, g, h], rest) = entry.split_first_chunk::<HEADER_BYTES>()?;
+    let length = |bytes| usize::try_from(u32::from_le_bytes(bytes)).ok();
+    let command_bytes =
+        length([a, b, c, d]).filter(|it| it.div_ceil(EXPANSION_MAX) <= entry.len())?;
+    let block = rest.get(..length([e, f, g, h])?)?;
+    lz4_flex::block::decompress(block, command_bytes).ok().filter(|it| it.len() == command_bytes)
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+    use crate::store::command::{Command, CommandLimits, describe, validate};
+    use crate::store::{Condition, Operation, Store, StoreLimits};
+
+    fn set(value: &[u8]) -> Bytes {
+        let operation = Operation::Set { key: b"k", value, condition: Condition::None };
+        Command { session: None, operation }.to_bytes()
+    }
+
+    #[test]
+    fn a_recorded_entry_is_applied_like_its_command() {
+        let entry = b"\x05\x2f\0\0\0\x12\0\0\0\x7f\x01\0\0\x01k\x28a\x01\0\x0f\x60aaaaa\0";
+        let command = set(&[b'a'; 40]);
+        assert_eq!(Compression::Always.entry_for(command.clone()), &entry[..]);
+        assert_eq!(describe(entry), describe(&command));
+        let digest = |entry: &Bytes| {
+            let mut store = Store::new(StoreLimits::default());
+            store.apply(1, entry).unwrap();
+            store.hash()
+        };
+        assert_eq!(digest(&Bytes::from_static(entry)), digest(&command));
+    }
+
+    #[test]
+    fn short_and_random_commands_stay_as_they_are() {
+        let mut random = [0; 8192];
+        getrandom::fill(&mut random).unwrap();
+        for command in [set(&[0; 1000]), set(&random)] {
+            assert_eq!(Compression::IfWorthwhile.entry_for(command.clone()), command);
+        }
+    }
+
+    #[test]
+    fn an_entry_expands_to_at_most_four_times_its_size() {
+        let command = set(&vec![0; 1 << 20]);
+        let entry = Compression::IfWorthwhile.entry_for(command.clone());
+        assert_eq!(entry.len(), command.len().div_ceil(4));
+        assert_eq!(expand(&entry).unwrap(), &command[..]);
+        assert!(expand(&entry[..entry.len() - 1]).is_err());
+    }
+
+    #[test]
+    fn a_client_cannot_submit_a_compressed_command() {
+        let entry = Compression::Always.entry_for(set(b"v"));
+        assert!(validate(&entry, &CommandLimits::default()).is_err());
+    }
+
+    proptest! {
+        #[test]
+        fn every_command_comes_back_and_damage_causes_no_panic(
+            value in proptest::collection::vec(0..3_u8, 0..3000),
+            (at, byte) in any::<(proptest::sample::Index, u8)>(),
+        ) {
+            let mut entry = Compression::Always.entry_for(set(&value)).to_vec();
+            prop_assert_eq!(expand(&entry).unwrap(), &set(&value)[..]);
+            *at.get_mut(&mut entry) = byte;
+            prop_assert!(expand(&entry).map_or(0, |it| it.len()) <= 4 * entry.len());
+        }
+    }
+}
