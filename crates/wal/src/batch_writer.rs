@@ -29,9 +29,9 @@ const BATCHES_PER_FILL_MIN: u64 = 4;
 /// The latest batch has a weight of one in this many in the average size.
 const AVERAGE_BATCHES: u64 = 8;
 
-/// After this many bytes of large batches, their pages are released. The kernel then reuses the
-/// same few pages, which costs less CPU time than new ones and evicts no other file.
-const CACHED_BYTES_MAX: u64 = 8 * 1024 * 1024;
+/// The pages of large batches are released in steps of this size, and at least as many stay for
+/// readers of recent entries. Reused pages cost less CPU time than new ones.
+const CACHED_BYTES: u64 = 8 * 1024 * 1024;
 
 /// The block size of common file systems.
 const BLOCK_BYTES: u64 = 4096;
@@ -67,8 +67,6 @@ pub(crate) struct BatchWriter {
     tail: Vec<u8>,
     /// A moving average of the size of a batch.
     average_bytes: u64,
-    /// The size of the large batches since the pages of the file were last released.
-    cached_bytes: u64,
     /// Reused by every direct write.
     buffer: Vec<u8>,
 }
@@ -86,15 +84,14 @@ impl BatchWriter {
             self.direct = target.file.open_direct().ok();
             self.filled = if target.file.can_preallocate() { 0 } else { target.capacity };
             self.tail.clear();
-            self.cached_bytes = 0;
         }
         let end = target.offset.saturating_add(bytes.len() as u64);
         let earlier = self.average_bytes.saturating_mul(AVERAGE_BATCHES - 1);
         self.average_bytes = earlier.saturating_add(bytes.len() as u64) / AVERAGE_BATCHES;
         let are_small = self.average_bytes <= SMALL_BYTES_MAX;
         let zeros_end = if are_small { self.plan_zeros(target, end) } else { end };
-        if !are_small && !target.needs_cache {
-            self.limit_cache(target, bytes.len() as u64);
+        if !are_small && !target.needs_cache && end / CACHED_BYTES > target.offset / CACHED_BYTES {
+            target.file.release_cache_before(target.offset.saturating_sub(CACHED_BYTES));
         }
         if !(are_small && self.write_sectors(target, bytes, zeros_end)?) {
             write_all_at(&*target.file, bytes, target.offset)?;
@@ -106,15 +103,6 @@ impl BatchWriter {
             None => self.tail.extend_from_slice(bytes),
         }
         Ok(())
-    }
-
-    fn limit_cache(&mut self, target: &BatchTarget, batch_bytes: u64) {
-        if self.cached_bytes >= CACHED_BYTES_MAX {
-            // Nothing is lost if the pages stay.
-            let _ = target.file.drop_cache();
-            self.cached_bytes = 0;
-        }
-        self.cached_bytes = self.cached_bytes.saturating_add(batch_bytes);
     }
 
     /// Returns the end of the zeros that are written after a batch that ends at `end`.

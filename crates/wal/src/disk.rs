@@ -149,6 +149,11 @@ pub trait File: Send + Sync + fmt::Debug {
 
     /// Forgets clean cached pages, so that the next read comes from the medium.
     fn drop_cache(&self) -> io::Result<()>;
+
+    /// A hint that the bytes before `offset` will not be read soon. The default ignores it.
+    fn release_cache_before(&self, offset: u64) {
+        let _ = offset;
+    }
 }
 
 /// A held lock; dropping it gives the lock back.

@@ -3,16 +3,17 @@
 
 use std::fs;
 use std::io;
+use std::num::NonZeroU64;
 
-/// Has the next reads of a file come from the disk.
+/// Has the next reads of a file, or of its first `bytes`, come from the disk.
 #[cfg(target_os = "linux")]
-pub(crate) fn drop_cache(file: &fs::File) -> io::Result<()> {
-    Ok(rustix::fs::fadvise(file, 0, None, rustix::fs::Advice::DontNeed)?)
+pub(crate) fn drop_cache(file: &fs::File, bytes: Option<NonZeroU64>) -> io::Result<()> {
+    Ok(rustix::fs::fadvise(file, 0, bytes, rustix::fs::Advice::DontNeed)?)
 }
 
 /// They may come from memory, and then say nothing of the disk.
 #[cfg(not(target_os = "linux"))]
-pub(crate) fn drop_cache(_: &fs::File) -> io::Result<()> {
+pub(crate) fn drop_cache(_: &fs::File, _: Option<NonZeroU64>) -> io::Result<()> {
     Ok(())
 }
 

@@ -293,7 +293,14 @@ impl File for RealFile {
     }
 
     fn drop_cache(&self) -> io::Result<()> {
-        platform::drop_cache(&self.file)
+        platform::drop_cache(&self.file, None)
+    }
+
+    fn release_cache_before(&self, offset: u64) {
+        if let Some(bytes) = std::num::NonZeroU64::new(offset) {
+            // Nothing is lost if the pages stay.
+            let _ = platform::drop_cache(&self.file, Some(bytes));
+        }
     }
 }
 

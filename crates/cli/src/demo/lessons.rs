@@ -12,8 +12,8 @@ const PRE_VOTE: &str = "A pre-vote only asks \"would you vote for me?\". It star
 
 const CRASH: &str = "Raft itself would wait for an election timeout here. But the kernel has \
     closed the leader's connections and refuses new ones, which proves that the process is gone, \
-    so this server starts at once. A lost machine or a partition gives no such proof. Slow motion \
-    and frozen time turn this shortcut off.";
+    so this server starts at once. The partitions of this demo give no such sign. Slow motion and \
+    frozen time turn this shortcut off.";
 
 const RESTART: &str = "A server keeps its log, its term and its vote on disk, but not its commit \
     index. After a restart it therefore shows its entries as uncommitted, until a leader tells it \

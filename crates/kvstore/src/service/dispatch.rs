@@ -18,7 +18,7 @@ use super::{admin, alarm, authorize, lease, members, refusal};
 use crate::leader::maintenance::has_applied_own_term;
 use crate::store::FeatureLevel;
 use crate::store::auth::{AuthError, Caller};
-use crate::store::compression::Compression;
+use crate::store::compression::Compressor;
 
 const CATCHING_UP: &str =
     "this server is still catching up after its start; retry, or use another server";
@@ -128,7 +128,7 @@ impl<R: Requester> Service<R> {
         }
         let input = match self.next_step(host, &pending.request) {
             Ok(Step::Replicate) => alarm::admit(host, &pending.request.operation)
-                .and_then(|()| input_for(host, pending, key, self.options.compression)),
+                .and_then(|()| input_for(host, pending, key, &mut self.compressor)),
             Ok(Step::Confirm) => return host.push(Input::Read(ReadId(key as u64))),
             Ok(Step::ServeLocally) => return self.serve_read(host, now, key),
             Ok(Step::WaitForLeader) => return self.wait_for_leader(host, key),
@@ -235,7 +235,7 @@ impl<R: Requester> Service<R> {
             if let Some(change) = pending.request.operation.numbered_change() {
                 return self.member_changes.start(host, now, Token(key as u64), change);
             }
-            host.push(input_for(host, pending, key, self.options.compression)?);
+            host.push(input_for(host, pending, key, &mut self.compressor)?);
             Ok(None)
         });
         if let Some(result) = started.transpose() {
@@ -331,7 +331,7 @@ fn input_for<R>(
     host: &impl Host,
     pending: &Pending<R>,
     key: usize,
-    compression: Compression,
+    compressor: &mut Compressor,
 ) -> Result<Input, ServiceError> {
     let (token, read) = (Token(key as u64), Input::Read(ReadId(key as u64)));
     let Request { caller, operation, .. } = &pending.request;
@@ -340,7 +340,7 @@ fn input_for<R>(
             let is_forwarded = matches!(pending.origin, Origin::Own(_) | Origin::Forwarded(_));
             let entry = authorize::entry_for(host, caller, proposal, is_forwarded)?;
             match host.level() >= FeatureLevel::LARGE {
-                true => Input::propose(token, compression.entry_for(entry)),
+                true => Input::propose(token, compressor.entry_for(entry)),
                 false => Input::propose(token, entry),
             }
         }

@@ -20,7 +20,7 @@ use super::response::{Response, ResponseBody};
 use super::table::{Origin, RequestTable};
 use crate::leader::maintenance::has_applied_own_term;
 use crate::store::command::CommandLimits;
-use crate::store::compression::Compression;
+use crate::store::compression::{Compression, Compressor};
 use crate::store::{Revision, Store, View};
 
 /// The settings of a service.
@@ -66,6 +66,7 @@ impl Leadership {
 #[derive(Debug)]
 pub struct Service<R> {
     pub(super) options: ServiceOptions,
+    pub(super) compressor: Compressor,
     pub(super) table: RequestTable<R>,
     pub(super) forwarder: Forwarder<R>,
     pub(super) watching: Watching,
@@ -103,6 +104,7 @@ impl<R: Requester> Service<R> {
     pub fn new(options: ServiceOptions) -> Service<R> {
         Service {
             options,
+            compressor: Compressor::new(options.compression),
             table: RequestTable::new(),
             forwarder: Forwarder::new(options.nonce, options.election_timeout),
             watching: Watching::default(),

@@ -26,6 +26,9 @@ const COMMAND_BYTES_MIN: usize = 1024;
 /// a turn and of a restart by the size of the entries, so that size has to stay meaningful.
 const EXPANSION_MAX: usize = 4;
 
+/// While no command compresses, this many are skipped between two attempts.
+const SKIPS_MAX: u32 = 31;
+
 /// Which commands a leader compresses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Compression {
@@ -35,18 +38,42 @@ pub enum Compression {
     Always,
 }
 
-impl Compression {
+/// Turns commands into log entries.
+#[derive(Debug)]
+pub struct Compressor {
+    policy: Compression,
+    /// How many large commands in a row did not compress.
+    failures: u32,
+    /// How many large commands are not tried, so that encrypted values cost little time.
+    skips_left: u32,
+}
+
+impl Compressor {
+    /// Returns a compressor that tries the next large command.
+    #[must_use]
+    pub fn new(policy: Compression) -> Compressor {
+        Compressor { policy, failures: 0, skips_left: 0 }
+    }
+
     /// Returns the log entry for a command.
     #[inline]
-    #[must_use]
-    pub fn entry_for(self, command: Bytes) -> Bytes {
-        match self {
+    pub fn entry_for(&mut self, command: Bytes) -> Bytes {
+        match self.policy {
             Compression::IfWorthwhile if command.len() < COMMAND_BYTES_MIN => command,
-            Compression::IfWorthwhile => {
-                compress(&command, command.len() / 8 * 7).unwrap_or(command)
-            }
+            Compression::IfWorthwhile => self.attempt(&command).unwrap_or(command),
             Compression::Always => compress(&command, usize::MAX).unwrap_or(command),
         }
+    }
+
+    fn attempt(&mut self, command: &[u8]) -> Option<Bytes> {
+        if let Some(left) = self.skips_left.checked_sub(1) {
+            self.skips_left = left;
+            return None;
+        }
+        let entry = compress(command, command.len() / 8 * 7);
+        self.failures = if entry.is_some() { 0 } else { self.failures.saturating_add(1) };
+        self.skips_left = (self.failures / 4).min(SKIPS_MAX);
+        entry
     }
 }
 
@@ -106,7 +133,7 @@ mod tests {
     fn a_recorded_entry_is_applied_like_its_command() {
         let entry = b"\x05\x2f\0\0\0\x12\0\0\0\x7f\x01\0\0\x01k\x28a\x01\0\x0f\x60aaaaa\0";
         let command = set(&[b'a'; 40]);
-        assert_eq!(Compression::Always.entry_for(command.clone()), &entry[..]);
+        assert_eq!(Compressor::new(Compression::Always).entry_for(command.clone()), &entry[..]);
         assert_eq!(describe(entry), describe(&command));
         let digest = |entry: &Bytes| {
             let mut store = Store::new(StoreLimits::default());
@@ -121,14 +148,26 @@ mod tests {
         let mut random = [0; 8192];
         getrandom::fill(&mut random).unwrap();
         for command in [set(&[0; 1000]), set(&random)] {
-            assert_eq!(Compression::IfWorthwhile.entry_for(command.clone()), command);
+            assert_eq!(
+                Compressor::new(Compression::IfWorthwhile).entry_for(command.clone()),
+                command
+            );
         }
+    }
+
+    #[test]
+    fn compression_resumes_after_many_random_commands() {
+        let (mut compressor, mut random) = (Compressor::new(Compression::IfWorthwhile), [0; 2048]);
+        getrandom::fill(&mut random).unwrap();
+        (0..5000).for_each(|_| drop(compressor.entry_for(set(&random))));
+        let plain = (0..100).filter(|_| compressor.entry_for(set(&[0; 2048])).len() > 2048).count();
+        assert!((1..=SKIPS_MAX as usize).contains(&plain), "{plain}");
     }
 
     #[test]
     fn an_entry_expands_to_at_most_four_times_its_size() {
         let command = set(&vec![0; 1 << 20]);
-        let entry = Compression::IfWorthwhile.entry_for(command.clone());
+        let entry = Compressor::new(Compression::IfWorthwhile).entry_for(command.clone());
         assert_eq!(entry.len(), command.len().div_ceil(4));
         assert_eq!(expand(&entry).unwrap(), &command[..]);
         assert!(expand(&entry[..entry.len() - 1]).is_err());
@@ -136,7 +175,7 @@ mod tests {
 
     #[test]
     fn a_client_cannot_submit_a_compressed_command() {
-        let entry = Compression::Always.entry_for(set(b"v"));
+        let entry = Compressor::new(Compression::Always).entry_for(set(b"v"));
         assert!(validate(&entry, &CommandLimits::default()).is_err());
     }
 
@@ -146,7 +185,7 @@ mod tests {
             value in proptest::collection::vec(0..3_u8, 0..3000),
             (at, byte) in any::<(proptest::sample::Index, u8)>(),
         ) {
-            let mut entry = Compression::Always.entry_for(set(&value)).to_vec();
+            let mut entry = Compressor::new(Compression::Always).entry_for(set(&value)).to_vec();
             prop_assert_eq!(expand(&entry).unwrap(), &set(&value)[..]);
             *at.get_mut(&mut entry) = byte;
             prop_assert!(expand(&entry).map_or(0, |it| it.len()) <= 4 * entry.len());

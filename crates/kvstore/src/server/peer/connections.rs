@@ -85,7 +85,9 @@ pub(super) struct PeerConnection {
     pub(super) snapshots: SnapshotChannel,
     sent_bytes: Cell<u64>,
     /// What that server has sent, over any connection.
-    received_bytes: Cell<u64>,
+    pub(super) received_bytes: Cell<u64>,
+    /// How long the last attempt took. If it has succeeded, that is at least two round trips.
+    pub(super) dial_time: Cell<Duration>,
     dropped_messages: Cell<u64>,
     invalid_messages: Cell<u64>,
     disconnects: Cell<u64>,
@@ -180,6 +182,7 @@ impl PeerConnections {
             reconnect: Notify::new(),
             peer_dialed: Notify::new(),
             crash_check: Cell::new(None),
+            dial_time: Cell::default(),
             last_refusal: RefCell::default(),
             other_program: Cell::new(None),
             is_mute: Cell::default(),

@@ -144,17 +144,18 @@ async fn read_each(
             }
         }
         if input.len() < unread_bytes {
-            let (server, bytes) = (server.borrow(), (unread_bytes - input.len()) as u64);
-            server.peers.connections.count_received(connection.session.member.id, bytes);
-            server.inbox.wake();
+            server.borrow().inbox.wake();
         }
         if connection.socket.is_closed() {
             return Ok(ClosedBy::ThisServer);
         }
         if connection.socket.ready(Reading::Wanted).await? {
             frame::make_room(input);
-            if connection.socket.try_read(input)? == Some(0) {
-                return Ok(ClosedBy::Peer);
+            let from = connection.session.member.id;
+            match connection.socket.try_read(input)? {
+                Some(0) => return Ok(ClosedBy::Peer),
+                Some(bytes) => server.borrow().peers.connections.count_received(from, bytes as u64),
+                None => {}
             }
         }
     }

@@ -9,7 +9,7 @@ use raft::bootstrap::ServerAddr;
 use raft::node::Member;
 use raft::storage::EpochCheck;
 use tokio::task::spawn_local;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 
 use super::connections::{PeerConnection, UNNEEDED_MAX};
 use super::crash_check::CrashCheckResult;
@@ -92,7 +92,9 @@ async fn run(server: SharedServer, connection: Rc<PeerConnection>) {
         // Only a dial that began after the leader hung up says anything about it.
         let check = connection.crash_check.take();
         let result = connect(&server, Some(&connection.to), &connection.to.address, Purpose::Raft);
+        let started = Instant::now();
         let result = result.await;
+        connection.dial_time.set(started.elapsed());
         let verdict = check.map(|check| check.evaluate(&result));
         match (verdict, check) {
             (Some(CrashCheckResult::Crashed), Some(check)) => {

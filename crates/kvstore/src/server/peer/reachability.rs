@@ -4,44 +4,52 @@
 //! not, the machine or the network has failed, and the election timeout need not be awaited.
 
 use std::io::ErrorKind;
-use std::net::SocketAddr;
 use std::rc::Rc;
+use std::time::Duration;
 
-use raft::node::{Member, Node, Term};
+use raft::node::{Member, Term};
 use tokio::time::{Instant, sleep_until, timeout_at};
 
 use crate::server::net::source_address::{connect_from, source_address};
 use crate::server::state::{Server, SharedServer};
-
-/// The leader must be silent for this fraction of the shortest election timeout. The attempt to
-/// connect then gets the same time.
-const TIMEOUT_DIVISOR: u32 = 4;
 
 /// Connects to the leader whenever it is silent, and reports it as gone if that fails.
 pub(crate) async fn probe_silent_leader(server: SharedServer) {
     let leader_is_silent = Rc::clone(&server.borrow().peers.leader_is_silent);
     loop {
         leader_is_silent.notified().await;
-        let Some((suspect, remote)) = server.borrow().silent_leader_and_address() else { continue };
-        let (source, patience) = {
-            let Server { settings, local, .. } = &*server.borrow();
-            let source = source_address(&settings.config.node, &local.address);
-            (source, settings.election_timeout_min() / TIMEOUT_DIVISOR)
-        };
-        let started = Instant::now();
-        let result =
-            timeout_at(started + patience, connect_from(source, &remote.to_string())).await;
-        let is_unreachable = result.map_or(true, |result| {
-            let kind = result.err().map(|error| error.kind());
-            matches!(kind, Some(ErrorKind::HostUnreachable | ErrorKind::NetworkUnreachable))
-        });
-        // Frequent attempts would fill the listen queue of a leader that is merely slow.
-        sleep_until(started + patience).await;
-        let server = &mut *server.borrow_mut();
-        if is_unreachable && server.silent_leader() == Some(suspect) {
-            server.on_leader_gone(suspect, started.checked_sub(patience).unwrap_or(started));
+        let (suspect, started) = (server.borrow().silent_leader(), Instant::now());
+        if let Some(suspect) = suspect
+            && is_unreachable(&server, suspect.0).await
+        {
+            let server = &mut *server.borrow_mut();
+            let last_heard = started.checked_sub(server.silence_max()).unwrap_or(started);
+            server.on_leader_gone(suspect, last_heard);
         }
     }
+}
+
+async fn is_unreachable(server: &SharedServer, leader: Member) -> bool {
+    let connection = server.borrow().peers.connections.to_member(leader).cloned();
+    let Some(connection) = connection else { return false };
+    // The address is that of the open connection, so a slow name server causes no election.
+    let remote = connection.open.borrow().as_ref().and_then(|it| it.socket.remote_address().ok());
+    let Some(remote) = remote.map(|address| address.to_string()) else { return false };
+    let source =
+        source_address(&server.borrow().settings.config.node, &server.borrow().local.address);
+    let deadline = Instant::now() + server.borrow().silence_max().max(connection.dial_time.get());
+    let received_bytes = connection.received_bytes.get();
+    let has_failed = match timeout_at(deadline, connect_from(source, &remote)).await {
+        Ok(Ok(_)) => false,
+        Ok(Err(error)) => {
+            matches!(error.kind(), ErrorKind::HostUnreachable | ErrorKind::NetworkUnreachable)
+        }
+        Err(_) => true,
+    };
+    // Frequent attempts would fill the listen queue of a leader that is merely slow.
+    sleep_until(deadline).await;
+    // On a congested link, the attempt waits behind a large message that is still arriving.
+    has_failed && connection.received_bytes.get() == received_bytes
 }
 
 impl Server {
@@ -56,16 +64,15 @@ impl Server {
     fn silent_leader(&self) -> Option<(Member, Term)> {
         let node = self.local.node()?;
         let (silent_ticks, _) = node.election_timer()?;
-        let silence = self.settings.tick * silent_ticks;
-        let is_silent = silence >= self.settings.election_timeout_min() / TIMEOUT_DIVISOR;
-        let leader = Some(node).filter(|node| is_silent && node.leader().is_some());
-        Some((leader.and_then(Node::last_leading_member)?, node.term()))
+        // The timer of a follower can be a heartbeat ahead, so it reaches two without any fault.
+        let is_silent = silent_ticks > 2 * node.heartbeat_ticks()
+            && self.settings.tick * silent_ticks >= self.silence_max()
+            && node.leader().is_some();
+        is_silent.then(|| node.last_leading_member()).flatten().map(|leader| (leader, node.term()))
     }
 
-    /// The address is that of the open connection, so a slow name server causes no election.
-    fn silent_leader_and_address(&self) -> Option<((Member, Term), SocketAddr)> {
-        let suspect = self.silent_leader()?;
-        let open = self.peers.connections.to_member(suspect.0)?.open.borrow().clone()?;
-        Some((suspect, open.socket.remote_address().ok()?))
+    /// How long the leader may be silent before a probe. The probe gets at least the same time.
+    fn silence_max(&self) -> Duration {
+        self.settings.election_timeout_min() / 4
     }
 }

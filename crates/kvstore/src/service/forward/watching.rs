@@ -35,7 +35,7 @@ impl Watching {
         let Some(leader) = node.and_then(current_leader) else { return };
         if self.told.is_none_or(|(told, at)| told != leader || now >= at + REPEAT_INTERVAL) {
             self.told = Some((leader, now));
-            // If the message is lost, events are delayed by at most a tick.
+            // If the message is lost, events are delayed by at most a heartbeat.
             let _ = host.send(leader, &ForwardMessage::Watching);
         }
     }
