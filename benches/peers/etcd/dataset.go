@@ -27,7 +27,14 @@ type dataset struct {
 	burst int64
 	// batch is the number of keys that one transaction of the fill creates.
 	batch int
+	// isUnverified saves the CPU time of computing the expected values.
+	isUnverified bool
 }
+
+const (
+	storeValueBytes = 4 << 10
+	mebibyte        = 1 << 20
+)
 
 var (
 	randomValues = randomDataset("random values", storeValueBytes, 1)
@@ -83,6 +90,9 @@ var scratchBuffers = sync.Pool{New: func() any { return new([]byte) }}
 func (d dataset) verify(pair *mvccpb.KeyValue) error {
 	if pair.GetVersion() < 1 {
 		return fmt.Errorf("a key or its previous value is missing: %q", pair.GetKey())
+	}
+	if d.isUnverified {
+		return nil
 	}
 	index, expected := d.index(pair.Key), scratchBuffers.Get().(*[]byte)
 	defer scratchBuffers.Put(expected)

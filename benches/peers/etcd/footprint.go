@@ -21,9 +21,10 @@ type footprint struct {
 	keys, rate int
 }
 
-// newFootprint returns a store with as many bytes as the large store of 4 KiB values.
-func newFootprint(z sizes, data dataset) footprint {
-	return footprint{z, data, 10 * z.StoreKeys * storeValueBytes / data.fillBytes, *footprintRate}
+// newFootprint returns a store with as many bytes as scale times StoreKeys values of 4 KiB.
+func newFootprint(z sizes, data dataset, scale int) footprint {
+	keys := scale * z.StoreKeys * storeValueBytes / data.fillBytes
+	return footprint{z, data, keys, *footprintRate}
 }
 
 func (f footprint) liveBytes() float64 { return float64(f.keys * f.data.fillBytes) }
@@ -34,13 +35,16 @@ func (f footprint) cycle() int {
 	return max(2*f.rate, f.HistoryMiB*mebibyte/2/f.data.updateBytes)
 }
 
-func (f footprint) setup() setup {
+func (f footprint) setup() setup { return compactedByClient(f.prepare) }
+
+// compactedByClient returns the setup of Kubernetes, which compacts the history itself.
+func compactedByClient(prepare func(*servers) error) setup {
 	return setup{
 		kvctl: map[string][]string{
 			"history": {`compaction = "clients"`}, "limits": {`quota = "8GiB"`},
 		},
 		etcd:    []string{fmt.Sprint("--quota-backend-bytes=", int64(8<<30))},
-		prepare: f.prepare,
+		prepare: prepare,
 	}
 }
 
@@ -105,6 +109,7 @@ func (f footprint) measureLoad(s *servers) (figures, error) {
 		"elections":   float64(until.term - from.term),
 
 		"failed_writes":             float64(w.failedWrites.Load()),
+		"resident_mib":              peak.resident / mebibyte,
 		"anonymous_mib":             peak.anonymous / mebibyte,
 		"anonymous_since_start_mib": peak.max(s.fillPeaks).anonymous / mebibyte,
 		"state_mib":                 peak.state / mebibyte,

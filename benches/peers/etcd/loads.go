@@ -263,20 +263,30 @@ func (l load) measureCommand(s *servers) (figures, error) {
 
 // execute runs a program and decodes its output as JSON.
 func execute(words []string, limit time.Duration, result any) error {
-	var stdout, stderr bytes.Buffer
+	var stdout bytes.Buffer
 	command := exec.Command(words[0], words[1:]...)
-	command.Stdout, command.Stderr = &stdout, &stderr
+	command.Stdout = &stdout
+	if err := runFor(command, limit); err != nil {
+		return err
+	}
+	return json.Unmarshal(stdout.Bytes(), result)
+}
+
+// runFor runs a program, and kills it after the limit.
+func runFor(command *exec.Cmd, limit time.Duration) error {
+	var stderr bytes.Buffer
+	command.Stderr = &stderr
 	p, err := process.Start(command)
 	if err != nil {
 		return err
 	}
 	timeout := time.AfterFunc(limit, p.Kill)
-	state, name := p.Wait(), filepath.Base(words[0])
+	state, name := p.Wait(), filepath.Base(command.Path)
 	if !timeout.Stop() {
 		return fmt.Errorf("%s did not finish within %v", name, limit)
 	}
 	if !state.Success() {
 		return fmt.Errorf("%s: %v: %s", name, state, bytes.TrimSpace(stderr.Bytes()))
 	}
-	return json.Unmarshal(stdout.Bytes(), result)
+	return nil
 }

@@ -1,78 +1,15 @@
-// This file measures a large store in its steady state: latency, memory, disk use and restarts.
+// This file compacts and restarts the servers of a measurement.
 
 package main
 
 import (
 	"context"
-	"errors"
-	"fmt"
 	"log"
-	"syscall"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/grpc"
 )
-
-const (
-	storeValueBytes = 4 << 10
-	// kvctl charges a version with its key, its value and 120 bytes.
-	versionBytes = 16 + storeValueBytes + 120
-	mebibyte     = 1 << 20
-)
-
-type store struct {
-	sizes
-	keys int
-}
-
-func (st store) title() string {
-	return fmt.Sprintf("%.1g GB", float64(st.keys)*storeValueBytes/1e9)
-}
-
-// cycle returns the number of revisions between two compactions of etcd: half of kvctl's history.
-func (st store) cycle() int { return st.HistoryMiB * mebibyte / versionBytes / 2 }
-
-func (st store) setup() setup {
-	return setup{
-		kvctl:   map[string][]string{"history": {fmt.Sprintf(`size = "%dMiB"`, st.HistoryMiB)}},
-		etcd:    []string{fmt.Sprint("--quota-backend-bytes=", int64(8<<30))},
-		prepare: st.prepare,
-	}
-}
-
-func (st store) puts(rate int, seconds float64) load {
-	return load{
-		operation: "put", callers: 256, connections: 1, keys: st.keys, valueBytes: storeValueBytes,
-		rate: rate, seconds: seconds,
-	}
-}
-
-// prepare fills the store and its history, and continues until both systems reuse freed space.
-func (st store) prepare(s *servers) error {
-	stopSampling := samplePeaks(s)
-	defer func() { s.fillPeaks = stopSampling() }()
-	if err := s.fill(st.keys, storeValueBytes); err != nil {
-		return err
-	}
-	filled, err := s.position()
-	if err != nil {
-		return err
-	}
-	if s.Name == etcd {
-		ctx, cancel := context.WithCancel(context.Background())
-		s.cleanUp = append(s.cleanUp, cancel)
-		go s.compactEvery(ctx, int64(st.cycle()), filled)
-	}
-	for written := 0; written < 3*st.cycle(); {
-		result, _, err := st.puts(0, st.Seconds/2).sample(s)
-		if err != nil {
-			return err
-		}
-		written += int(result.Answered)
-	}
-	return nil
-}
 
 // compactEvery compacts as Kubernetes does, to the revision at which the last cycle ended. etcd's
 // own compaction by revision runs only every five minutes, so it cannot keep to a size.
@@ -98,75 +35,6 @@ func (s *servers) compact(member int, revision int64) error {
 			_, err := pb.NewKVClient(conn).Compact(ctx, request)
 			return err
 		})
-}
-
-// window writes at a fixed rate, and counts kvctl's snapshots or etcd's compactions.
-func (st store) window(s *servers, rate int, seconds float64) (report, figures, error) {
-	name, count := "snapshots", s.snapshots
-	if s.Name == etcd {
-		name = "compactions"
-		count = func() (float64, error) { return float64(s.compactions.Load()), nil }
-	}
-	from, fromErr := count()
-	result, measured, err := st.puts(rate, seconds).sample(s)
-	until, untilErr := count()
-	if measured != nil {
-		measured[name], measured["window_s"] = until-from, seconds
-	}
-	return result, measured, errors.Join(err, fromErr, untilErr)
-}
-
-// measureLoad measures for two compaction cycles, after a warm-up at the same rate.
-func (st store) measureLoad(s *servers) (figures, error) {
-	const rate = 1500
-	if _, _, err := st.puts(rate, 2*st.Seconds).sample(s); err != nil {
-		return nil, err
-	}
-	stopSampling := samplePeaks(s)
-	_, measured, err := st.window(s, rate, 2*float64(st.cycle())/rate)
-	peak := stopSampling()
-	if measured != nil {
-		measured["resident_mib"] = peak.resident / mebibyte
-		measured["anonymous_mib"] = peak.anonymous / mebibyte
-		measured["directory_mib"] = peak.directory / mebibyte
-		sinceStart := max(peak.directory, s.fillPeaks.directory)
-		measured["directory_since_start_mib"] = sinceStart / mebibyte
-	}
-	return measured, err
-}
-
-// measureWrites counts the bytes that reach the device, including those of the file system.
-func (st store) measureWrites(s *servers) (figures, error) {
-	const rate = 2000
-	seconds := st.WritesSeconds
-	if s.Name == etcd {
-		// etcd's writes repeat with each compaction, so a longer window would give the same result.
-		seconds = 3 * float64(st.cycle()) / rate
-	}
-	syscall.Sync()
-	from, err := deviceBytesWritten(s.cluster.Dir())
-	if err != nil {
-		return nil, err
-	}
-	result, measured, err := st.window(s, rate, seconds)
-	syscall.Sync()
-	until, deviceErr := deviceBytesWritten(s.cluster.Dir())
-	if measured != nil && deviceErr == nil {
-		values := result.Answered * storeValueBytes * float64(s.cluster.Size())
-		measured["disk_bytes_per_byte"] = (until - from) / values
-	}
-	return measured, errors.Join(err, deviceErr)
-}
-
-func (st store) measureRestart(s *servers) (figures, error) {
-	return s.measureRestart(func(ctx context.Context, conn *grpc.ClientConn) error {
-		key := fmt.Appendf(nil, "bench/%010d", st.keys-1)
-		response, err := pb.NewKVClient(conn).Range(ctx, &pb.RangeRequest{Key: key})
-		if err == nil && (len(response.Kvs) != 1 || len(response.Kvs[0].Value) != storeValueBytes) {
-			err = fmt.Errorf("%s is missing or has a wrong value", key)
-		}
-		return err
-	})
 }
 
 // A probe is a linearizable read that verifies its result.
@@ -198,10 +66,4 @@ func (s *servers) awaitRead(member int, read probe) error {
 			return err
 		}
 	}
-}
-
-// snapshots returns the number of snapshots that the kvctl servers have written.
-func (s *servers) snapshots() (float64, error) {
-	sums, err := s.metrics("kvctl_snapshot_duration_seconds_count")
-	return sums[0], err
 }

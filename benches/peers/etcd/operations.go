@@ -3,7 +3,6 @@
 package main
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -13,8 +12,6 @@ import (
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
-
-	"kvctl/interop/internal/process"
 )
 
 // operationLimit ends an operation that hangs, so that the later steps still run.
@@ -118,18 +115,9 @@ func (s *servers) kvctlCommand(arguments ...string) *exec.Cmd {
 
 // command runs kvctl as a client of the cluster.
 func (s *servers) command(stdout io.Writer, arguments ...string) error {
-	var stderr bytes.Buffer
 	command := s.kvctlCommand(arguments...)
-	command.Stdout, command.Stderr = stdout, &stderr
-	p, err := process.Start(command)
-	if err != nil {
-		return err
-	}
-	defer time.AfterFunc(operationLimit, p.Kill).Stop()
-	if state := p.Wait(); !state.Success() {
-		return fmt.Errorf("kvctl %v: %v: %s", arguments, state, bytes.TrimSpace(stderr.Bytes()))
-	}
-	return nil
+	command.Stdout = stdout
+	return runFor(command, operationLimit)
 }
 
 func (c *capacity) measureUsage(s *servers) (figures, error) {

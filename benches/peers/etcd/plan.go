@@ -80,8 +80,8 @@ func (r *row) includes(sys system) bool {
 
 func plan(z sizes) []*section {
 	return []*section{
-		ownClients(z), slowDisk(z), etcdAPI(z), watchers(z), fullList(z), cpuTime(z), ownTLS(z),
-		stores(z), footprints(z),
+		kubernetesRate(z), etcdAPI(z), etcdTool(z), watchers(z), fullList(z), footprints(z),
+		lostLeader(z), ownClients(z), slowDisk(z), cpuTime(z), ownTLS(z),
 	}
 }
 
@@ -93,40 +93,72 @@ func (z sizes) closed(operation string, callers, valueBytes int) load {
 	}
 }
 
+// steady lengthens a loop, so that it includes checkpoints and compactions.
+func (l load) steady() load {
+	l.seconds *= 10
+	return l
+}
+
+// fillHistory writes small values until kvctl has to compact. etcd has no such limit.
+func (z sizes) fillHistory(s *servers) error {
+	const versionBytes = 16 + 100 + 120
+	for left := z.HistoryMiB * mebibyte / versionBytes; left > 0 && s.isKvctl(); {
+		result, _, err := z.closed("put", 1024, 100).sample(s)
+		if err != nil {
+			return err
+		}
+		left -= int(result.Answered)
+	}
+	return nil
+}
+
 func loadRow(name, title string, l load) *row {
 	return &row{Name: name, Title: title, measure: l.measure}
 }
 
 func ownClients(z sizes) *section {
+	small := func(operation string, callers int) load {
+		if operation == "put" {
+			return z.closed(operation, callers, 100).steady()
+		}
+		return z.closed(operation, callers, 100)
+	}
 	shared := func(operation string, callers int) *row {
 		return loadRow(fmt.Sprintf("own.%s.%d", operation, callers),
-			fmt.Sprintf("%s, %d callers", operation, callers), z.closed(operation, callers, 100))
+			fmt.Sprintf("%s, %d callers", operation, callers), small(operation, callers))
 	}
 	separate := func(operation string, callers int) *row {
-		l := z.closed(operation, callers, 100)
+		l := small(operation, callers)
 		l.connections = callers
 		r := loadRow(fmt.Sprintf("own.%s.%d-connections", operation, callers),
 			fmt.Sprintf("%s, %d callers, a connection each", operation, callers), l)
 		r.withBaseline = operation == "put"
 		return r
 	}
-	single := loadRow("own.put.1", "put, 1 caller", z.closed("put", 1, 100))
+	single := loadRow("own.put.1", "put, 1 caller", small("put", 1))
 	single.withBaseline = true
-	// The gets come first, so that they are not charged for a snapshot that the puts have caused.
+	large := func(kibibytes int) *row {
+		l := z.closed("put", 64, kibibytes<<10)
+		l.seconds *= 3
+		return loadRow(fmt.Sprintf("own.put.%dKiB", kibibytes),
+			fmt.Sprintf("put of %d KiB, 64 callers", kibibytes), l)
+	}
 	return &section{
 		Name: "own", Title: "Each system through its own client",
-		Notes: `Closed loops against the leader, with 16 keys per caller. Unless stated, values have
+		Notes: fmt.Sprintf(`Closed loops against the leader, with 16 keys per caller. Unless stated, values have
 			100 bytes and all callers share one connection. etcd always has one connection, as
 			its Go client is normally used, so its figure is repeated for a connection each.
-			Gets are linearizable. CPU time is per request, for the three
-			servers together. The baseline only forwards and syncs the same frames.`,
-		groups: []group{{rows: []*row{
-			shared("get", 64), separate("get", 64), single, shared("put", 64),
-			separate("put", 64), separate("put", 256), shared("put", 256),
-		}}, {rows: []*row{
-			loadRow("own.put.4KiB", "put of 4 KiB, 64 callers", z.closed("put", 64, 4<<10)),
-			loadRow("own.put.64KiB", "put of 64 KiB, 64 callers", z.closed("put", 64, 64<<10)),
-		}}},
+			Small puts run for %v s, after kvctl's history was filled, and large ones for %v s.
+			Gets are linearizable. CPU time is per request, for the three servers together. The
+			baseline only forwards and syncs the same frames.`, 10*z.Seconds, 3*z.Seconds),
+		groups: []group{
+			{rows: []*row{shared("get", 64), separate("get", 64)}},
+			{setup: setup{prepare: z.fillHistory}, rows: []*row{
+				single, shared("put", 64), separate("put", 64), separate("put", 256),
+				shared("put", 256),
+			}},
+			{rows: []*row{large(4)}}, {rows: []*row{large(64)}},
+		},
 	}
 }
 
@@ -150,21 +182,23 @@ func slowDisk(z sizes) *section {
 
 func etcdAPI(z sizes) *section {
 	rows := func(prefix, suffix string) []*row {
-		of := func(operation, title string, valueBytes int) *row {
+		of := func(name, operation, title string, valueBytes, rate int) *row {
 			l := z.closed(operation, 64, valueBytes)
-			l.client = goClientToAll
-			return loadRow(prefix+operation, title+suffix, l)
+			l.client, l.seconds, l.rate = goClientToAll, 3*z.Seconds, rate
+			return loadRow(prefix+name, title+suffix, l)
 		}
 		return []*row{
-			of("get", "get", 100), of("put", "put", 100), of("update", "update of 4 KiB", 4<<10),
+			of("get", "get", "get", 100, 0), of("put", "put", "put", 100, 0),
+			of("paced", "update", "update of 4 KiB at 1,000/s", 4<<10, 1000),
+			of("update", "update", "update of 4 KiB", 4<<10, 0),
 		}
 	}
 	return &section{
 		Name: "api", Title: "Both systems through etcd's Go client",
-		Notes: `64 callers and one connection to each of the three servers. An update is the
+		Notes: fmt.Sprintf(`64 callers for %v s, with one connection to each server. An update is the
 			transaction on the mod revision that Kubernetes uses; other values have 100 bytes. With
 			TLS and auth, clients and peers use TLS, and the client logs in as a user that has a
-			role for the prefix.`,
+			role for the prefix.`, 3*z.Seconds),
 		groups: []group{
 			{rows: rows("api.plain.", "")},
 			{setup: setup{secure: true}, rows: rows("api.tls.", ", TLS and auth")},
@@ -270,43 +304,9 @@ func ownTLS(z sizes) *section {
 	}
 }
 
-func stores(z sizes) *section {
-	small, large := store{z, z.StoreKeys}, store{z, 10 * z.StoreKeys}
-	writes := &row{
-		Name: "store.small.writes", Title: small.title() + " under 2,000 puts/s",
-		measure: small.measureWrites,
-	}
-	of := func(name string, st store, more ...*row) group {
-		rows := append([]*row{{
-			Name: name + ".load", Title: st.title() + " under 1,500 puts/s",
-			measure: st.measureLoad,
-		}}, more...)
-		return group{setup: st.setup(), startsOnce: true, rows: append(rows, &row{
-			Name: name + ".restart", Title: st.title() + ", restart of a follower",
-			measure: st.measureRestart, repeats: true,
-		})}
-	}
-	return &section{
-		Name: "store", Title: "A store of 4 KiB values",
-		Notes: fmt.Sprintf(`One cluster of each system is filled, and overwritten until its history
-			is full. kvctl keeps %d MiB of history, or about %s versions. etcd is compacted after
-			every %s revisions and keeps as many, so it has more history only if that lags; its
-			quota is raised to 8 GiB. Random keys are then written at a fixed rate. Latency counts
-			from the time at which a put was due. Memory and allocated disk space are the peaks of
-			the largest server. Resident memory includes etcd's mapped database; anonymous memory
-			does not. A window without a snapshot understates kvctl's p99 and disk space, so the
-			snapshots of the three servers are counted, and the peak since the start is shown too.
-			Disk writes are the device's count, per server, over several snapshots of kvctl and
-			three whole compaction cycles of etcd. A restart lasts from kill -9 to the first
-			linearizable read on that server, without load; the page cache is not dropped.`,
-			z.HistoryMiB, thousands(2*small.cycle()), thousands(small.cycle())),
-		groups: []group{of("store.small", small, writes), of("store.large", large)},
-	}
-}
-
 func footprints(z sizes) *section {
-	of := func(name string, data dataset) group {
-		f := newFootprint(z, data)
+	of := func(name string, data dataset, scale int) group {
+		f := newFootprint(z, data, scale)
 		title := fmt.Sprintf("%.1g GB of %s", f.liveBytes()/1e9, data.title)
 		return group{setup: f.setup(), startsOnce: true, rows: []*row{{
 			Name: name + ".load", Title: title, measure: f.measureLoad,
@@ -323,11 +323,15 @@ func footprints(z sizes) *section {
 			that both systems reuse freed space. It then gets %s transactions per second, of which
 			a tenth renew node leases, while a watcher with prev_kv verifies every change. The
 			client compacts both systems to between half of %d MiB of history and all of it.
-			Memory and allocated disk space are the peaks of the largest server. The data directory
-			excludes the Raft log. Disk writes are the device's count per server, and include the
-			log. A restart is measured as for the store of 4 KiB values.`,
+			Memory and allocated disk space are the peaks of the largest server. Resident memory
+			includes etcd's mapped database. Disk writes are the device's count per server, and
+			include the log. A restart lasts from kill -9 to the first linearizable read on that
+			server, without load; the page cache is not dropped.`,
 			objects.Templates, thousands(*footprintRate), z.HistoryMiB),
-		groups: []group{of("footprint.random", randomValues), of("footprint.pods", pods())},
+		groups: []group{
+			of("footprint.small", randomValues, 1), of("footprint.random", randomValues, 10),
+			of("footprint.pods", pods(), 10),
+		},
 	}
 }
 

@@ -27,12 +27,13 @@ LABELS = {
     "duration_s": "time, s",
     "resident_mib": "resident memory, MiB",
     "anonymous_mib": "anonymous memory, MiB",
-    "directory_mib": "data directory, MiB",
-    "directory_since_start_mib": "data directory since the start, MiB",
     "disk_bytes_per_byte": "bytes written per byte of value",
     "anonymous_since_start_mib": "anonymous memory since the start, MiB",
     "state_mib": "data directory without the Raft log, MiB",
     "log_mib": "Raft log, MiB",
+    "pause_ms": "pause, ms",
+    "slowest_ms": "slowest put, ms",
+    "failed_puts": "failed puts",
 }
 SPEED = ("ops_per_s", "p99_ms")
 CPU = ("server_cpu_us", "client_cpu_us")
@@ -43,23 +44,17 @@ WIDE = {
     "api": (SPEED, CPU),
     "cpu": (("ops_per_s", "server_cpu_us", "event_loop_cpu_us"),),
     "cli": (SPEED,),
+    "tool": (SPEED,),
 }
 # These sections have a line per figure.
 LONG = {
     "watch": ("delivered_percent", "puts_per_s", "p50_ms", "p99_ms", "put_p99_ms", *CPU),
     "list": ("duration_s", *CPU),
-    "store": (
-        "p50_ms",
-        "p99_ms",
-        "resident_mib",
-        "anonymous_mib",
-        "directory_mib",
-        "directory_since_start_mib",
-        "disk_bytes_per_byte",
-        "duration_s",
-    ),
+    "kubernetes": ("ops_per_s", "p50_ms", "p99_ms", "server_cpu_us"),
+    "failover": ("pause_ms", "slowest_ms", "failed_puts"),
     "footprint": (
         "p99_ms",
+        "resident_mib",
         "anonymous_mib",
         "anonymous_since_start_mib",
         "state_mib",
@@ -186,17 +181,6 @@ def baseline_table(results: Results, rows: Sequence[str]) -> str:
     return table(["work", "baseline ops/s", *(f"{s} / baseline" for s in systems)], lines)
 
 
-def window_table(results: Results, rows: Sequence[str]) -> str:
-    figures = ("window_s", "ops_per_s", "snapshots", "compactions")
-    lines = []
-    for row in rows:
-        for system in results.systems([row], "window_s"):
-            values = (results.median(row, system, figure) for figure in figures)
-            cells = ("" if value is None else f"{value:,.0f}" for value in values)
-            lines.append([results.rows[row]["title"], system, *cells])
-    return table(["work", "system", "window, s", "puts/s", "snapshots", "compactions"], lines)
-
-
 def remarks(results: Results, rows: Sequence[str]) -> Iterator[str]:
     """Yields what a median hides: failures, overload, elections, and rounds that differ widely."""
     for row in rows:
@@ -225,8 +209,8 @@ def introduction(results: Results) -> str:
         f"{servers} share one machine with the load: {machine['cores']} cores of {machine['cpu']}, "
         f"{machine['memory_gib']:.0f} GiB of memory, Linux {machine['kernel']}, "
         f"{machine['file_system']}. Figures are medians (rounds: {sizes['rounds']}), except those "
-        f"of a store under load. A closed loop runs for {sizes['seconds']} s after a warm-up of "
-        f"{sizes['warm_up_seconds']} s. Values are random bytes, except for Pods. "
+        f"of a store under load. Unless stated, a load runs for {sizes['seconds']} s after "
+        f"a warm-up of {sizes['warm_up_seconds']} s. Values are random bytes, except for Pods. "
         f"Ratios are kvctl divided by etcd. {results.caveat()}"
     )
 
@@ -239,24 +223,25 @@ def tables(results: Results) -> str:
         blocks += [wide_table(results, rows, figures) for figures in WIDE.get(name, ())]
         blocks += [long_table(results, rows, LONG.get(name, ()))]
         blocks += [capacity_table(results, rows)] * (name in ("capacity", "archive"))
-        blocks += [baseline_table(results, rows), window_table(results, rows)]
+        blocks += [baseline_table(results, rows)]
         blocks += ["\n".join(paragraph(remark, "  ") for remark in remarks(results, rows))]
     return "\n\n".join(filter(None, blocks))
 
 
 # The chart
 
-STORES = ("store.", "footprint.")
+STORES = ("footprint.random", "footprint.pods")
+API_LOOPS = ("api.plain.get", "api.plain.put", "api.plain.update")
 # Each group has a heading, a figure, its unit, and the prefixes of its rows.
 CHART = (
+    ("Highest rate with a p99 latency under 100 ms", "ops_per_s", "/s", ("kubernetes",)),
+    ("Throughput through etcd's Go client", "ops_per_s", "/s", API_LOOPS),
     ("Throughput, each system through its own client", "ops_per_s", "/s", ("own.",)),
     ("Throughput when every sync takes 5 ms longer", "ops_per_s", "/s", ("slow.",)),
-    ("Throughput through etcd's Go client", "ops_per_s", "/s", ("api.",)),
-    ("p99 latency at a fixed rate", "p99_ms", " ms", ("watch", "store.small.l", "store.large.l")),
+    ("p99 latency at a fixed rate", "p99_ms", " ms", ("watch.50", *STORES)),
+    ("Pause of the writes when the leader is lost", "pause_ms", " ms", ("failover.",)),
     ("Time", "duration_s", " s", ("list", *STORES)),
-    ("Resident memory", "resident_mib", " MiB", ("store.",)),
     ("Anonymous memory, which the kernel cannot evict", "anonymous_mib", " MiB", STORES),
-    ("Data directory, peak since the start", "directory_since_start_mib", " MiB", ("store.",)),
     ("Data directory without the Raft log", "state_mib", " MiB", STORES),
     ("Bytes written to disk per byte of value", "disk_bytes_per_byte", "", STORES),
 )

@@ -42,6 +42,8 @@ type system struct {
 	binary string
 }
 
+func (s system) isKvctl() bool { return s.Name == kvctl || s.Name == before }
+
 // findSystems returns the systems that the rows measure.
 func findSystems(rows []*row) (systems []system, err error) {
 	for _, sys := range []system{

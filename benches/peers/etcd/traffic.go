@@ -129,6 +129,15 @@ func (s *servers) pace(rate int, send request) (stop func() (samples, error)) {
 	if err != nil {
 		return func() (samples, error) { return nil, err }
 	}
+	finish := pace([]*grpc.ClientConn{conn}, rate, send)
+	return func() (samples, error) {
+		defer conn.Close()
+		return finish()
+	}
+}
+
+// pace spreads the callers over the connections.
+func pace(conns []*grpc.ClientConn, rate int, send request) (stop func() (samples, error)) {
 	// A deadline would be sent with every request, and cost the server a timer.
 	ctx, cancel := context.WithCancel(context.Background())
 	var stopped atomic.Bool
@@ -149,14 +158,14 @@ func (s *servers) pace(rate int, send request) (stop func() (samples, error)) {
 	})
 	for caller := range writers {
 		running.Go(func() {
+			kv := pb.NewKVClient(conns[caller%len(conns)])
 			for due := range dueTimes {
-				failures[caller] = cmp.Or(failures[caller], send(ctx, pb.NewKVClient(conn), caller))
+				failures[caller] = cmp.Or(failures[caller], send(ctx, kv, caller))
 				results[caller] = append(results[caller], sample{due, time.Since(due)})
 			}
 		})
 	}
 	return func() (samples, error) {
-		defer conn.Close()
 		defer cancel()
 		defer time.AfterFunc(patience, cancel).Stop()
 		stopped.Store(true)
