@@ -17,7 +17,8 @@ fn wal(command: &str, data: &Path, arguments: &[&str]) -> Run {
 
 /// Makes one write that is large enough for a snapshot, and waits for that.
 fn write_up_to_a_snapshot(cluster: &Cluster) {
-    cluster.kvctl(&["set", "large", &"v".repeat(70_000)]).expect_code(0);
+    // The log compresses it to a quarter.
+    cluster.kvctl_with_input(&["set", "large", "-"], &vec![b'v'; 280_000]).expect_code(0);
     eventually("a snapshot of everything", LIMIT, || {
         let server = &cluster.status()?["members"][0];
         (server["snapshot"].as_u64()? == server["last"]).then_some(())

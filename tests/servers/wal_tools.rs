@@ -41,8 +41,9 @@ fn cluster(servers: u16) -> Cluster {
 fn killed() -> (Cluster, PathBuf) {
     let mut cluster = cluster(1);
     cluster.server("s1").events().wait_for_event("feature-level", LIMIT);
-    // The value of the last write reaches over several sectors.
-    let long = "x".repeat(3000);
+    // The value of the last write reaches over several sectors, because it does not compress.
+    let word = |number: u64| format!("{:x}", number.wrapping_mul(0x9e37_79b9_7f4a_7c15));
+    let long: String = (1..190).map(word).collect();
     for arguments in
         [["set", "ana", "4"], ["set", "d", "8"], ["set", "e", "9"], ["set", "long", &long]]
     {

@@ -1,7 +1,7 @@
 //! Compressed log entries, which a leader writes from feature level 4 on.
 //!
 //! ```text
-//! u8 version (5) | u32 length of the command | u32 length of the block | LZ4 block | zeros
+//! u8 version (5) | u32 length of the command | u32 length of the block | LZ4 block | padding
 //! ```
 //!
 //! The numbers are little-endian. The command has one of the other versions. No client can submit
@@ -16,6 +16,9 @@ use super::command::Undecodable;
 
 /// The first byte of a compressed command.
 pub(super) const COMPRESSED_VERSION: u8 = 5;
+
+/// Not zero, so that a padded sector does not look like one that was never written.
+const PADDING: u8 = 0xff;
 
 const HEADER_BYTES: usize = 9;
 
@@ -85,9 +88,8 @@ fn compress(command: &[u8], bytes_max: usize) -> Option<Bytes> {
     let [a, b, c, d] = u32::try_from(command.len()).ok()?.to_le_bytes();
     let [e, f, g, h] = u32::try_from(block_bytes).ok()?.to_le_bytes();
     *header = [COMPRESSED_VERSION, a, b, c, d, e, f, g, h];
-    // The encoder may have written beyond the end of the block.
     let padding = command.len().div_ceil(EXPANSION_MAX).saturating_sub(HEADER_BYTES + block_bytes);
-    block.get_mut(block_bytes..block_bytes + padding)?.fill(0);
+    block.get_mut(block_bytes..block_bytes + padding)?.fill(PADDING);
     let entry = buffer.get(..HEADER_BYTES + block_bytes + padding)?;
     // The log keeps the entry in memory, so it must not hold the whole buffer.
     (entry.len() <= bytes_max).then(|| Bytes::copy_from_slice(entry))
