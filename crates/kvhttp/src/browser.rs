@@ -52,7 +52,8 @@ impl BrowserRules {
     pub(crate) fn new(settings: &HttpConfig, address: &HttpAddress) -> BrowserRules {
         let own = address.all().map(|address| host_of(address).to_owned());
         let own = own.chain(settings.required_hosts.iter().cloned()).collect();
-        let hint = "hint: to allow it, add the host to `allowed_hosts` in [http]";
+        let hint = "hint: to allow it, add the host to `allowed_hosts` in [http]; with etcd's \
+                    flags, add the origin, such as http://app.example, to --cors";
         BrowserRules { allowed: settings.allowed_hosts.clone(), own, hint }
     }
 

@@ -38,8 +38,8 @@ impl Router {
         let (mut head, body) = request.into_parts();
         let settings = &self.worker.shared.settings;
         if browser::has_excluded_host(settings, &head, channel) {
-            let reason = "this host name is not allowed\nhint: use TLS, or add it to \
-                          `required_hosts` in [http] or to --host-whitelist\n";
+            let reason = "this host name is not allowed\nhint: use TLS, or add the name without a \
+                          port to `required_hosts` in [http] or to --host-whitelist\n";
             return text(StatusCode::MISDIRECTED_REQUEST, reason);
         }
         // REST and gRPC use the browser's client certificate, so they are closed to other origins.

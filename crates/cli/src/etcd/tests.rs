@@ -111,7 +111,7 @@ fn flags_become_these_settings() {
             0,
         ),
         ("--auth-token=jwt,priv-key=k,ttl=3s --auth-token-ttl=9", "token_ttl = \"3s\"", 1),
-        ("--cert-file=c --key-file=k --bcrypt-cost=4 --wal-dir= --proxy=off", "[auth]", 1),
+        ("--cert-file=c --key-file=k --bcrypt-cost=4 --wal-dir= --proxy=off", "[auth]", 2),
         (&format!("{clients} --trusted-ca-file=ca"), "client_ca = \"ca\"\ncn_is_user = false", 0),
         (&format!("{clients} --client-cert-auth"), "\"{system}\"\ncn_is_user = true", 0),
         (&format!("{clients} --auto-tls"), "mode = \"on\"", 1),

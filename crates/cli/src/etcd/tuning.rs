@@ -319,9 +319,14 @@ impl Tuning<'_> {
         let seconds = self.clamp(flag, seconds, 1..=INTERVAL_SECONDS_MAX, "s");
         self.document.set("token_ttl", format!("{seconds}s"));
         // etcd uses its default in place of a cost that bcrypt does not have.
-        let valid = u64::from(AuthConfig::COST_DEFAULT) + 1..=AuthConfig::COST_MAX.into();
-        let cost = self.settings.number("bcrypt-cost").and_then(|cost| u64::try_from(cost).ok());
-        let cost = cost.filter(|cost| valid.contains(cost));
+        let (default, highest) = (AuthConfig::COST_DEFAULT, AuthConfig::COST_MAX);
+        let given = self.settings.number("bcrypt-cost").filter(|cost| *cost != default.into());
+        let cost = given.and_then(|cost| u64::try_from(cost).ok());
+        let cost = cost.filter(|cost| (u64::from(default)..=highest.into()).contains(cost));
+        if let (Some(given), None) = (given, cost) {
+            let text = format!("{given} is not between {default} and {highest}; using {default}");
+            self.warnings.push(self.settings.about("bcrypt-cost", text));
+        }
         self.document.set_from("bcrypt-cost", "bcrypt_cost", cost);
         Ok(())
     }

@@ -198,8 +198,8 @@ pub(crate) fn refusal(refusal: Refusal) -> Status {
 #[cold]
 pub(crate) fn level_too_low() -> Status {
     Status::unavailable(
-        "etcd's API needs feature level 3, which this server has not reached; start or upgrade \
-         all members, and see `kvctl status`",
+        "etcd's API needs feature level 3, which this server has not reached; after a restart it \
+         needs a leader, so start all members; if `kvctl status` shows older ones, upgrade them",
     )
 }
 

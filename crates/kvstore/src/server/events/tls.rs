@@ -21,6 +21,6 @@ pub(in crate::server) fn rejected(listener: &str, remote: SocketAddr, reason: &s
 
 pub(in crate::server) fn reloaded(expiries: &[CertificateExpiry]) -> Record {
     let first = utc_time(expiries.iter().map(|it| it.not_after).min().unwrap_or_default());
-    let message = format!("the certificates; the first expires at {first}");
+    let message = format!("loaded the TLS files again; the first certificate expires at {first}");
     Record::new(Level::Info, "tls-reloaded", message).field("expires", first)
 }
