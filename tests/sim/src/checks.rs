@@ -158,8 +158,8 @@ impl Checks {
         let Some(machine) = process.driver.replica().machine() else { return Ok(()) };
         let Recording { commands, images, is_restored, slow_commands } = machine.take_recording();
         self.retention.slow_commands += slow_commands;
-        for AppliedCommand { index, command, reply } in &commands {
-            switches.judge(self.agreement.on_applied(*index, command, *reply))?;
+        for AppliedCommand { index, entry, command, reply } in &commands {
+            switches.judge(self.agreement.on_applied(*index, entry, *reply))?;
             switches.judge(self.model.on_applied(*index, command, *reply))?;
             switches.judge(self.client_urls.on_applied(command))?;
         }

@@ -297,9 +297,17 @@ impl World {
     fn harm(&mut self, server: usize, file: &str, offset: u64, bytes: &[u8], of: Part) -> bool {
         let has_changed = self.change_bytes(server, file, offset, bytes, of);
         if has_changed {
-            self.plan_in(SCRUB_EVERY, Happening::Scrub { server, life: self.servers[server].life });
+            self.plan_scrub(server);
         }
         has_changed
+    }
+
+    /// A start reads no value file, so a damaged server must also scrub after a restart.
+    pub(super) fn plan_scrub(&mut self, server: usize) {
+        let it = &self.servers[server];
+        if self.budget.is_harmed(it.member()) {
+            self.plan_in(SCRUB_EVERY, Happening::Scrub { server, life: it.life });
+        }
     }
 
     fn change_bytes(

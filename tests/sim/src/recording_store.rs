@@ -23,17 +23,16 @@ const WORK_MAX: u64 = 1 << 19;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct AppliedCommand {
     pub(super) index: Index,
+    /// The bytes in the log, which may be compressed.
+    pub(super) entry: Bytes,
     pub(super) command: Bytes,
     pub(super) reply: Verdict,
 }
 
 impl AppliedCommand {
     fn new(index: Index, entry: &Bytes, reply: WriteResult) -> AppliedCommand {
-        let command = match expand(entry).expect("the store has decoded it") {
-            Cow::Borrowed(_) => entry.clone(),
-            Cow::Owned(command) => command.into(),
-        };
-        AppliedCommand { index, command, reply: Applied::from_result(reply) }
+        let command = Bytes::copy_from_slice(&expand(entry).expect("the store has decoded it"));
+        AppliedCommand { index, entry: entry.clone(), command, reply: Applied::from_result(reply) }
     }
 }
 

@@ -306,6 +306,7 @@ impl World {
         let now = self.now();
         self.trace.tell(now, || format!("s{} runs as a member", server + 1));
         self.advertise_client_urls(server);
+        self.plan_scrub(server);
         let World { servers, budget, checks, .. } = self;
         let it = &servers[server];
         if let Some(process) = &it.process {

@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use kvstore::store::command::EncodedCommand;
+use kvstore::store::compression::expand;
 use kvstore::store::{Applied, SessionTag};
 use raft::node::Index;
 
@@ -18,6 +19,8 @@ const INVARIANT: &str = "state machine safety";
 struct Entry {
     /// The bytes in the log.
     bytes: Bytes,
+    /// The same, not compressed.
+    expanded: Bytes,
     /// The same without an envelope, as the client or its server has encoded them.
     command: Bytes,
     verdict: Verdict,
@@ -25,9 +28,10 @@ struct Entry {
 
 impl Entry {
     fn new(bytes: &Bytes, verdict: Verdict) -> Entry {
-        let envelope = EncodedCommand::from_bytes(bytes).ok().and_then(|it| it.envelope);
-        let command = bytes.slice(envelope.map_or(0, |it| it.wrap(&[]).len())..);
-        Entry { bytes: bytes.clone(), command, verdict }
+        let expanded = expand(bytes).map_or(bytes.clone(), |it| Bytes::copy_from_slice(&it));
+        let envelope = EncodedCommand::from_bytes(&expanded).ok().and_then(|it| it.envelope);
+        let command = expanded.slice(envelope.map_or(0, |it| it.wrap(&[]).len())..);
+        Entry { bytes: bytes.clone(), expanded, command, verdict }
     }
 }
 
@@ -108,12 +112,12 @@ impl Agreement {
 
     /// The session tag of the entry that was applied at `index`.
     pub fn session_at(&self, index: Index) -> Option<SessionTag> {
-        EncodedCommand::from_bytes(&self.applied.get(&index)?.bytes).ok()?.session
+        EncodedCommand::from_bytes(&self.applied.get(&index)?.command).ok()?.session
     }
 
-    /// The applied entries after `index`, as they are in the log.
+    /// The applied entries after `index`, as they are in the log but not compressed.
     pub fn entries_after(&self, index: Index) -> impl Iterator<Item = (Index, &Bytes)> {
-        self.applied.range(index.next()..).map(|(index, entry)| (*index, &entry.bytes))
+        self.applied.range(index.next()..).map(|(index, entry)| (*index, &entry.expanded))
     }
 }
 
