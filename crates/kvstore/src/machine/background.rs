@@ -75,10 +75,12 @@ impl SlowCommand<Machine> for BackgroundCommand {
 
     fn finish(&mut self, machine: &mut Machine) -> WriteResult {
         let reply = self.reply.take().and_then(Result::ok);
-        let done = reply.filter(|reply| {
-            let swap = |it: &LogCommand<'_>| machine.swap_store(&mut self.store, it, *reply);
-            LogCommand::with_entry(&self.command, swap).is_ok()
+        let swapped = LogCommand::with_entry(&self.command, |command| {
+            let reply = reply?;
+            machine.swap_store(&mut self.store, command, reply);
+            Some(reply)
         });
+        let done = swapped.ok().flatten();
         assert!(done.is_some(), "a background command was decoded before, and has run");
         done.unwrap_or(Ok(WriteOutcome::Recorded))
     }
