@@ -12,7 +12,7 @@ import (
 	"time"
 )
 
-var footprintRate = flag.Int("footprint-rate", 1000,
+var footprintRate = flag.Int("footprint-rate", 700,
 	"the `WRITES` per second of the footprint rows, which both systems must sustain")
 
 type footprint struct {

@@ -148,7 +148,7 @@ func ownClients(z sizes) *section {
 		Notes: fmt.Sprintf(`Closed loops against the leader, with 16 keys per caller. Unless stated, values have
 			100 bytes and all callers share one connection. etcd always has one connection, as
 			its Go client is normally used, so its figure is repeated for a connection each.
-			Small puts run for %v s, after kvctl's history was filled, and large ones for %v s.
+			Small puts run for %v s, after kvctl's history was filled, and large ones for %.3g s.
 			Gets are linearizable. CPU time is per request, for the three servers together. The
 			baseline only forwards and syncs the same frames.`, 10*z.Seconds, 3*z.Seconds),
 		groups: []group{
