@@ -34,7 +34,7 @@ func lostLeader(z sizes) *section {
 			pause is the longest time between two acknowledged puts. A frozen leader is stopped with
 			SIGSTOP. An unreachable leader also loses all packets, as it does in a partition or a
 			power failure. Each system has its default election timeout: 1 to 2 s for etcd, and 0.5
-			to 1 s for kvctl.`, failoverInterval),
+			to 1 s for kvctl. Throughout the run, etcd listens without Multipath TCP.`, failoverInterval),
 		groups: []group{
 			of("killed", "killed", func(s *servers, leader int) error {
 				s.cluster.Kill(leader)

@@ -112,6 +112,7 @@ func (f footprint) measureLoad(s *servers) (figures, error) {
 		"resident_mib":              peak.resident / mebibyte,
 		"anonymous_mib":             peak.anonymous / mebibyte,
 		"anonymous_since_start_mib": peak.max(s.fillPeaks).anonymous / mebibyte,
+		"directory_mib":             peak.directory / mebibyte,
 		"state_mib":                 peak.state / mebibyte,
 		"log_mib":                   peak.log / mebibyte,
 		"disk_bytes_per_byte":       (deviceUntil - deviceFrom) / values,

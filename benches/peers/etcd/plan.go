@@ -181,10 +181,13 @@ func slowDisk(z sizes) *section {
 }
 
 func etcdAPI(z sizes) *section {
-	rows := func(prefix, suffix string) []*row {
+	rows := func(prefix, suffix string, writeSeconds float64) []*row {
 		of := func(name, operation, title string, valueBytes, rate int) *row {
 			l := z.closed(operation, 64, valueBytes)
 			l.client, l.seconds, l.rate = goClientToAll, 3*z.Seconds, rate
+			if operation != "get" && rate == 0 {
+				l.seconds = writeSeconds
+			}
 			return loadRow(prefix+name, title+suffix, l)
 		}
 		return []*row{
@@ -195,13 +198,14 @@ func etcdAPI(z sizes) *section {
 	}
 	return &section{
 		Name: "api", Title: "Both systems through etcd's Go client",
-		Notes: fmt.Sprintf(`64 callers for %v s, with one connection to each server. An update is the
+		Notes: fmt.Sprintf(`64 callers, with one connection to each server. An update is the
 			transaction on the mod revision that Kubernetes uses; other values have 100 bytes. With
 			TLS and auth, clients and peers use TLS, and the client logs in as a user that has a
-			role for the prefix.`, 3*z.Seconds),
+			role for the prefix. Without them, kvctl's history is filled first, and the closed loops
+			of writes run for %.3g s. The other loads run for %.3g s.`, 10*z.Seconds, 3*z.Seconds),
 		groups: []group{
-			{rows: rows("api.plain.", "")},
-			{setup: setup{secure: true}, rows: rows("api.tls.", ", TLS and auth")},
+			{setup: setup{prepare: z.fillHistory}, rows: rows("api.plain.", "", 10*z.Seconds)},
+			{setup: setup{secure: true}, rows: rows("api.tls.", ", TLS and auth", 3*z.Seconds)},
 		},
 	}
 }

@@ -29,7 +29,8 @@ LABELS = {
     "anonymous_mib": "anonymous memory, MiB",
     "disk_bytes_per_byte": "bytes written per byte of value",
     "anonymous_since_start_mib": "anonymous memory since the start, MiB",
-    "state_mib": "data directory without the Raft log, MiB",
+    "directory_mib": "data directory, MiB",
+    "state_mib": "the same without the Raft log, MiB",
     "log_mib": "Raft log, MiB",
     "pause_ms": "pause, ms",
     "slowest_ms": "slowest put, ms",
@@ -57,6 +58,7 @@ LONG = {
         "resident_mib",
         "anonymous_mib",
         "anonymous_since_start_mib",
+        "directory_mib",
         "state_mib",
         "log_mib",
         "disk_bytes_per_byte",
@@ -230,7 +232,7 @@ def tables(results: Results) -> str:
 
 # The chart
 
-STORES = ("footprint.random", "footprint.pods")
+STORES = ("footprint.",)
 API_LOOPS = ("api.plain.get", "api.plain.put", "api.plain.update")
 # Each group has a heading, a figure, its unit, and the prefixes of its rows.
 CHART = (
@@ -242,7 +244,7 @@ CHART = (
     ("Pause of the writes when the leader is lost", "pause_ms", " ms", ("failover.",)),
     ("Time", "duration_s", " s", ("list", *STORES)),
     ("Anonymous memory, which the kernel cannot evict", "anonymous_mib", " MiB", STORES),
-    ("Data directory without the Raft log", "state_mib", " MiB", STORES),
+    ("Data directory", "directory_mib", " MiB", STORES),
     ("Bytes written to disk per byte of value", "disk_bytes_per_byte", "", STORES),
 )
 PAIR = ("kvctl", "etcd")

@@ -13,12 +13,12 @@ import (
 )
 
 // peaks has the highest values of any one server, in bytes. A directory is a log and a state.
-type peaks struct{ resident, anonymous, log, state float64 }
+type peaks struct{ resident, anonymous, log, state, directory float64 }
 
 func (p peaks) max(other peaks) peaks {
 	return peaks{
 		max(p.resident, other.resident), max(p.anonymous, other.anonymous),
-		max(p.log, other.log), max(p.state, other.state),
+		max(p.log, other.log), max(p.state, other.state), max(p.directory, other.directory),
 	}
 }
 
@@ -31,6 +31,7 @@ func (s *servers) usage(member int) (now peaks) {
 	logDir = filepath.Join(dir, logDir)
 	now.resident, now.anonymous = memory(s.cluster.Pid(member))
 	now.log, now.state = allocatedBytes(logDir, ""), allocatedBytes(dir, logDir)
+	now.directory = now.log + now.state
 	return now
 }
 
