@@ -105,6 +105,15 @@ groups:
           summary: "The data of {{ $labels.instance }} differs from that of other members."
           runbook: docs/operating/OPERATIONS.md#data-mismatch
 
+      # A server repairs a value from its peers, so damage that lasts needs an operator.
+      - alert: KvctlValueDamaged
+        expr: kvctl_value_damaged{job=~"kvctl.*"} > 0
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} has damaged values that it could not repair."
+          runbook: docs/operating/OPERATIONS.md#corruption
+
       - alert: KvctlDiskAlmostFull
         expr: 1 - kvctl_disk_free_bytes{job=~"kvctl.*"} / kvctl_disk_size_bytes > 0.85
         for: 5m

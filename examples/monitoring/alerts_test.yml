@@ -155,6 +155,21 @@ tests:
               summary: The data of a differs from that of other members.
               runbook: docs/operating/OPERATIONS.md#data-mismatch
 
+  - name: one server repairs a damaged value, and another cannot
+    interval: 1m
+    input_series:
+      - {series: 'kvctl_value_damaged{job="kvctl", instance="a"}', values: 2x5}
+      - {series: 'kvctl_value_damaged{job="kvctl", instance="b"}', values: 0x4 1}
+      - {series: 'kvctl_value_damaged{job="kvctl", instance="c"}', values: 1 0x4}
+    alert_rule_test:
+      - alertname: KvctlValueDamaged
+        eval_time: 5m
+        exp_alerts:
+          - exp_labels: {severity: critical, job: kvctl, instance: a}
+            exp_annotations:
+              summary: a has damaged values that it could not repair.
+              runbook: docs/operating/OPERATIONS.md#corruption
+
   - name: a disk fills up, and then its server refuses writes
     interval: 1m
     input_series:
