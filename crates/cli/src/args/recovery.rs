@@ -66,8 +66,8 @@ Examples:
   kvctl snapshot show monday.snapshot app/
   kvctl snapshot restore monday.snapshot --data data/s1 --id s1
 
-A snapshot contains the entire state at one point in time. Servers use the same file format, so
-these commands also read the snapshots in a data directory. See `kvctl help backup`.
+A saved snapshot contains the entire state at one point in time. These commands also read a
+server's own snapshots, but only next to their value files. See `kvctl help backup`.
 
 restore, show, inspect and verify also read the snapshots of etcd 3.4 and later."
 )]
