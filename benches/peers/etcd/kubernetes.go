@@ -128,7 +128,11 @@ func (k kubernetes) trial(
 	err = errors.Join(err, eventErr, writeErr)
 	writesEnded := time.Now()
 	for _, finish := range finishWatches {
-		err = errors.Join(err, finish())
+		if watchErr := finish(); errors.Is(watchErr, errWatchCompacted) {
+			isOnSchedule = false
+		} else {
+			err = errors.Join(err, watchErr)
+		}
 	}
 	watchLag, cpu := time.Since(writesEnded), s.cpuTime()-cpu
 	s.settle()

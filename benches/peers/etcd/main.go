@@ -23,7 +23,7 @@ import (
 const usage = `Usage: benches/peers/run etcd --kvctl FILE [OPTION]...
 
 Compares three kvctl servers with three etcd servers, and prints Markdown tables. A full run takes
-about 100 minutes and needs an idle machine with 16 GiB of memory, 25 GB of disk space and strace.
+about 110 minutes and needs an idle machine with 16 GiB of memory, 25 GB of disk space and strace.
 Exits with code 1 if a measurement or a request failed.
 
 The sections capacity and archive fill kvctl alone with a large store. They run only if --only

@@ -51,7 +51,7 @@ WIDE = {
 LONG = {
     "watch": ("delivered_percent", "puts_per_s", "p50_ms", "p99_ms", "put_p99_ms", *CPU),
     "list": ("duration_s", *CPU),
-    "kubernetes": ("ops_per_s", "p50_ms", "p99_ms", "server_cpu_us"),
+    "kubernetes": ("ops_per_s", "server_cpu_us"),
     "failover": ("pause_ms", "slowest_ms", "failed_puts"),
     "footprint": (
         "p99_ms",
@@ -281,7 +281,7 @@ def bars(results: Results, figure: str, unit: str, prefixes: tuple[str, ...]) ->
         if name.startswith(prefixes) and (ratio := results.ratio(name, figure)):
             kvctl, etcd = (number(results.median(name, s, figure)) for s in PAIR)
             notes = [f"{s} fell behind the rate" for s in PAIR if results.overloaded(name, s)]
-            notes += [f"requests to {s} failed" for s in PAIR if results.errors(name, s)]
+            notes += [f"a round of {s} failed" for s in PAIR if results.errors(name, s)]
             footnote = f"* {row['title']}: {'; '.join(notes)}." if notes else ""
             title = row["title"] + " *" * bool(notes)
             advantage = ratio if figure == "ops_per_s" else 1 / ratio

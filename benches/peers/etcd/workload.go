@@ -27,6 +27,8 @@ const (
 	pageKeys      = 500
 )
 
+var errWatchCompacted = errors.New("the watcher fell behind a compaction")
+
 var largeResponses = grpc.MaxCallRecvMsgSize(1 << 30)
 
 // A collection is a dataset with the last acknowledged state of each key.
@@ -225,6 +227,9 @@ func (w *workload) receive(stream pb.Watch_WatchClient, events *atomic.Int64) er
 		response, err := stream.Recv()
 		if err != nil {
 			return err
+		}
+		if response.CompactRevision != 0 {
+			return errWatchCompacted
 		}
 		if response.Canceled {
 			return fmt.Errorf("the watch was canceled: %v", response)
