@@ -249,7 +249,7 @@ CHART = (
 )
 PAIR = ("kvctl", "etcd")
 WIDTH, LINE, MARGIN = 880, 20, 20
-KVCTL_X, ETCD_X, PLOT_LEFT, PLOT_RIGHT = 365, 450, 515, 815
+KVCTL_X, ETCD_X, PLOT_LEFT, PLOT_RIGHT = 385, 465, 530, 815
 # The chart has its own background, so it is legible even if the page has the other color scheme.
 STYLE = """
 svg { --page: #fff; --text: #1f2328; --muted: #59636e; --grid: #d8dee4;
