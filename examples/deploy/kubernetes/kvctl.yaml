@@ -118,8 +118,8 @@ spec:
             failureThreshold: 3
           # There is no CPU limit, because throttling delays heartbeats and causes elections.
           resources:
-            requests: { cpu: 500m, memory: 2Gi }
-            limits: { memory: 2Gi }
+            requests: { cpu: 500m, memory: 2560Mi }
+            limits: { memory: 2560Mi }
           securityContext:
             allowPrivilegeEscalation: false
             readOnlyRootFilesystem: true

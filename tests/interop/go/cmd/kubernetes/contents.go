@@ -5,6 +5,7 @@ package main
 import (
 	"bytes"
 	"context"
+	"crypto/rand"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -71,12 +72,14 @@ func (m *migration) populate() error {
 	return errors.Join(err, m.addBallast())
 }
 
+// addBallast uses random values, because kvctl compresses what it stores.
 func (m *migration) addBallast() error {
-	value := strings.Repeat("x", 20_000)
 	return m.withStore(cp1, func(_ context.Context, client *clientv3.Client) error {
 		return inParallel(*ballast*50, func(i int) error {
+			value := make([]byte, 20_000)
+			rand.Read(value)
 			return m.eventually(func() error {
-				_, err := client.Put(client.Ctx(), fmt.Sprint("ballast/", i), value)
+				_, err := client.Put(client.Ctx(), fmt.Sprint("ballast/", i), string(value))
 				return err
 			})
 		})
