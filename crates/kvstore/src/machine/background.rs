@@ -24,14 +24,25 @@ pub struct BackgroundCommand {
     reply: Option<Result<WriteResult, LoadError>>,
     /// How often it may still run, while it waits for the repair of a value.
     attempts_left: u32,
+    /// The number of repaired values at the last attempt.
+    repairs: u64,
     flush_error: Option<io::Error>,
 }
 
 impl BackgroundCommand {
     pub(super) fn new(store: Store, (index, command): (Index, &Bytes)) -> BackgroundCommand {
         let attempts_left = store.value_files().map_or(1, |it| it.options().load_attempts_max);
+        let repairs = store.value_files().map_or(0, |it| it.repair_count());
         let command = command.clone();
-        BackgroundCommand { store, index, command, reply: None, attempts_left, flush_error: None }
+        BackgroundCommand {
+            store,
+            index,
+            command,
+            reply: None,
+            attempts_left,
+            repairs,
+            flush_error: None,
+        }
     }
 
     /// The index and the bytes of the command.
@@ -53,7 +64,11 @@ impl SlowCommand<Machine> for BackgroundCommand {
             store.apply_decoded(self.index.0, command, &TreePath::default())
         });
         self.reply = reply.ok();
-        self.attempts_left = self.attempts_left.saturating_sub(1);
+        // The repair of its value may be queued behind those of a whole file.
+        let repairs = files.as_ref().map_or(self.repairs, |files| files.repair_count());
+        if std::mem::replace(&mut self.repairs, repairs) == repairs {
+            self.attempts_left = self.attempts_left.saturating_sub(1);
+        }
         match (&self.reply, files) {
             (Some(Ok(_)), _) => self.store = store,
             // If this fails, the next start reaches the same command and tries again.

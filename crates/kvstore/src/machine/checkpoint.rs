@@ -11,8 +11,8 @@ use crate::value_files::{RestoredFiles, ValueFiles};
 
 pub(super) fn prepare(image: &Store) -> Vec<Attachment> {
     image.value_files().into_iter().for_each(|files| files.trim_queues());
-    let files = image.writable_files();
-    files.map(|files| files.prepare_checkpoint(|| image.stored_values())).unwrap_or_default()
+    let Some(files) = image.writable_files() else { return Vec::new() };
+    files.prepare_checkpoint(image.checkpoint_bytes_max(), || image.stored_values())
 }
 
 /// Without files it writes a self-contained snapshot.

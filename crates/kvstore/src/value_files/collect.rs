@@ -78,7 +78,12 @@ impl ValueFiles {
 
     /// Writes the pending values, collects garbage, and returns the files that a checkpoint of
     /// `values` needs. If a file cannot be written, its values stay where they are.
-    pub(crate) fn prepare_checkpoint<'a, I>(&self, values: impl Fn() -> I) -> Vec<Attachment>
+    /// `checkpoint_bytes` is the largest size of the checkpoint, without its pending values.
+    pub(crate) fn prepare_checkpoint<'a, I>(
+        &self,
+        checkpoint_bytes: u64,
+        values: impl Fn() -> I,
+    ) -> Vec<Attachment>
     where
         I: Iterator<Item = &'a Arc<StoredValue>>,
     {
@@ -87,7 +92,7 @@ impl ValueFiles {
         let victims = self.choose_victims(&needed);
         if !victims.is_empty() {
             // The next checkpoint tries again, and its own write reports a failed disk.
-            let _ = self.evacuate(&victims, values());
+            let _ = self.evacuate(&victims, values(), checkpoint_bytes + self.pending_bytes());
             needed = survey(values());
         }
         self.update_files(|files| {
@@ -140,6 +145,7 @@ impl ValueFiles {
         &self,
         victims: &[AttachmentId],
         values: impl Iterator<Item = &'a Arc<StoredValue>>,
+        checkpoint_bytes: u64,
     ) -> io::Result<()> {
         let mut contents = BTreeMap::from_iter(victims.iter().map(|it| (*it, Vec::new())));
         for value in values {
@@ -149,18 +155,19 @@ impl ValueFiles {
                 content.push((place.offset, value));
             }
         }
-        let (mut batch, mut bytes, mut may_use_reserve) = (Batch::new(), 0, true);
+        let (mut batch, mut bytes) = (Batch::new(), 0);
         for mut content in victims.iter().filter_map(|victim| contents.remove(victim)) {
             let length: u64 = content.iter().map(|(_, value)| u64::from(value.length())).sum();
-            if bytes + length > self.options.file_bytes {
-                self.rewrite(&std::mem::take(&mut batch), &mut may_use_reserve)?;
+            let spare = self.attachments.spare_bytes(checkpoint_bytes);
+            if bytes + length > self.options.file_bytes.min(spare) {
+                self.rewrite(&std::mem::take(&mut batch), checkpoint_bytes)?;
                 bytes = 0;
             }
             content.sort_by_key(|(offset, _)| *offset);
             for (_, value) in content {
                 // Equal files are one victim, which can therefore have any number of values.
                 if bytes >= 2 * self.options.file_bytes {
-                    self.rewrite(&std::mem::take(&mut batch), &mut may_use_reserve)?;
+                    self.rewrite(&std::mem::take(&mut batch), checkpoint_bytes)?;
                     bytes = 0;
                 }
                 bytes += u64::from(value.length());
@@ -168,18 +175,24 @@ impl ValueFiles {
                 batch.extend(value.load().ok().map(|piece| (Arc::clone(value), piece)));
             }
         }
-        self.rewrite(&batch, &mut may_use_reserve)
+        self.rewrite(&batch, checkpoint_bytes)
     }
 
-    /// On a full disk, one file may take its space from the reserve for the checkpoint.
-    fn rewrite(&self, batch: &Batch, may_use_reserve: &mut bool) -> io::Result<()> {
+    /// Writes one file, from the reserve if the disk is full. It never takes the space of the
+    /// checkpoint, without which no file could be removed again.
+    fn rewrite(&self, batch: &Batch, checkpoint_bytes: u64) -> io::Result<()> {
         if batch.is_empty() {
             return Ok(());
         }
         let content = encode(batch)?;
+        let needed = content.bytes.len() as u64;
+        if self.attachments.spare_bytes(checkpoint_bytes) < needed {
+            return Err(io::ErrorKind::StorageFull.into());
+        }
         let bytes = match self.write(&content, batch) {
-            Err(error) if is_no_space(&error) && std::mem::take(may_use_reserve) => {
-                self.attachments.release_reserved(self.collection_reserve_bytes())?;
+            Err(error) if is_no_space(&error) => {
+                let released = needed.max(2 * self.options.file_bytes);
+                self.attachments.release_reserved(released, checkpoint_bytes)?;
                 self.write(&content, batch)?
             }
             written => written?,
@@ -188,14 +201,11 @@ impl ValueFiles {
         Ok(())
     }
 
-    fn collection_reserve_bytes(&self) -> u64 {
-        self.options.file_bytes.min(self.file_bytes())
-    }
-
     /// The space that the next checkpoint may need in addition to its references: for the values
     /// that cannot be flushed, and for the collection. It is steady between flushes.
     pub(crate) fn reserve_bytes(&self) -> u64 {
-        self.pending_bytes().max(self.options.file_bytes) + self.collection_reserve_bytes()
+        let one_file = self.options.file_bytes;
+        self.pending_bytes().max(one_file) + one_file.min(self.file_bytes())
     }
 }
 

@@ -177,6 +177,10 @@ impl ValueFiles {
         self.pending_bytes() + self.counters.cached_bytes.load(Relaxed)
     }
 
+    pub(crate) fn repair_count(&self) -> u64 {
+        self.counters.repairs.load(Relaxed)
+    }
+
     /// Takes time in proportion to the number of files.
     #[must_use]
     pub fn usage(&self) -> ValueUsage {

@@ -18,8 +18,9 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use wal::Disk;
 use wal::disk::{is_exhaustion, read_exact_at, uninterrupted, write_all_at};
 
-use super::reserved_space::ReservedSpace;
+use super::reserved_space::{ReservedSpace, file_bytes_max};
 use super::snapshot_file::{StopFlag, to_size};
+use super::snapshot_store::SnapshotOptions;
 
 const EXTENSION: &str = ".data";
 const SET_ASIDE_EXTENSION: &str = ".damaged";
@@ -57,7 +58,7 @@ struct Directory {
 #[derive(Debug)]
 pub(super) struct Writing {
     pub(super) settings: Option<AttachmentSettings>,
-    pub(super) piece_bytes_max: u64,
+    pub(super) options: SnapshotOptions,
     pub(super) stop: StopFlag,
     pub(super) reserved: Arc<ReservedSpace>,
 }
@@ -130,8 +131,8 @@ impl Attachments {
     #[must_use]
     pub fn standalone(disk: Arc<dyn Disk>, settings: AttachmentSettings) -> Attachments {
         let (stop, reserved) = Default::default();
-        let settings = Some(settings);
-        Attachments::new(disk, Some(Writing { settings, piece_bytes_max: 1 << 20, stop, reserved }))
+        let options = SnapshotOptions { piece_bytes_max: 1 << 20, ..SnapshotOptions::default() };
+        Attachments::new(disk, Some(Writing { settings: Some(settings), options, stop, reserved }))
     }
 
     /// The settings that the server was [loaded with](super::DataDir::load_with_attachments). If
@@ -153,14 +154,26 @@ impl Attachments {
         self.0.disk.room().unwrap_or(0)
     }
 
-    /// Gives up this much of the space that is reserved for the next snapshot. A state machine
-    /// that counts it in [`state_bytes_max`](crate::StateMachine::state_bytes_max) can then rewrite
-    /// an attachment on a full disk.
+    /// The free and reserved space that the next snapshot does not need, if its state takes
+    /// `state_bytes`.
+    #[must_use]
+    pub fn spare_bytes(&self, state_bytes: u64) -> u64 {
+        let Some(Writing { options, reserved, .. }) = &self.0.writing else { return 0 };
+        let available = self.free_bytes().saturating_add(reserved.bytes());
+        available.saturating_sub(file_bytes_max(options, state_bytes))
+    }
+
+    /// Gives up to `bytes` of the space that is reserved for the next snapshot, but keeps enough for
+    /// a state of `state_bytes`. A state machine that counts this space in
+    /// [`state_bytes_max`](crate::StateMachine::state_bytes_max) can then rewrite an attachment on a
+    /// full disk.
     ///
     /// # Errors
     /// The disk failed.
-    pub fn release_reserved(&self, bytes: u64) -> io::Result<()> {
-        self.0.writing()?.reserved.shrink(self.0.disk.as_ref(), bytes)
+    pub fn release_reserved(&self, bytes: u64, state_bytes: u64) -> io::Result<()> {
+        let Writing { options, reserved, .. } = self.0.writing()?;
+        let spare = reserved.bytes().saturating_sub(file_bytes_max(options, state_bytes));
+        reserved.shrink(self.0.disk.as_ref(), bytes.min(spare))
     }
 
     /// Writes an attachment. It is durable, and was read back from the medium, when this returns.
@@ -169,7 +182,7 @@ impl Attachments {
     /// The disk is full or has failed, or the server is stopping.
     pub fn add(&self, content: &[u8]) -> io::Result<Attachment> {
         let (disk, id) = (&self.0.disk, AttachmentId::of(content));
-        let Writing { piece_bytes_max, stop, .. } = self.0.writing()?;
+        let Writing { options, stop, .. } = self.0.writing()?;
         // An attempt that cannot succeed would take the space that the log needs meanwhile.
         if disk.room()? < id.bytes {
             return Err(io::ErrorKind::StorageFull.into());
@@ -178,7 +191,7 @@ impl Attachments {
         let write = || {
             let (file, mut offset) = (disk.create(&temporary)?, 0);
             // A sync of the log may have to wait for one piece.
-            for piece in content.chunks(to_size(*piece_bytes_max).max(1)) {
+            for piece in content.chunks(to_size(options.piece_bytes_max).max(1)) {
                 stop.check()?;
                 write_all_at(file.as_ref(), piece, offset)?;
                 uninterrupted(|| file.sync_data())?;

@@ -11,7 +11,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use wal::{Disk, File};
 
-use super::snapshot_store::SnapshotStore;
+use super::snapshot_store::{SnapshotOptions, SnapshotStore};
 
 /// The file that holds the space. Versions that know of no such thing remove it when they start, as
 /// they do with every snapshot that was not finished.
@@ -20,6 +20,13 @@ pub(super) const NEXT: &str = "next.writing";
 /// What stands around the state in a snapshot's file, at most: headers, and twice the
 /// configuration.
 const HEADS_BYTES_MAX: u64 = 16 << 10;
+
+/// The largest size of the file of a state of `state_bytes`.
+pub(super) fn file_bytes_max(options: &SnapshotOptions, state_bytes: u64) -> u64 {
+    let block = u64::from(options.block_bytes).max(8);
+    let checksums = (state_bytes / (block - 4) + 1).saturating_mul(4);
+    state_bytes.saturating_add(checksums).saturating_add(HEADS_BYTES_MAX)
+}
 
 /// The space that is held for the next own snapshot.
 #[derive(Debug, Default)]
@@ -32,6 +39,10 @@ pub(super) struct ReservedSpace {
 impl ReservedSpace {
     pub(super) fn lock(&self) -> MutexGuard<'_, ()> {
         self.file.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(super) fn bytes(&self) -> u64 {
+        self.bytes.load(Ordering::Relaxed)
     }
 
     pub(super) fn set_bytes(&self, bytes: u64) {
@@ -53,14 +64,12 @@ impl ReservedSpace {
 impl SnapshotStore {
     /// The space that is held for the next own snapshot, in bytes.
     pub(crate) fn reserved_bytes(&self) -> u64 {
-        self.reserved.bytes.load(Ordering::Relaxed)
+        self.reserved.bytes()
     }
 
     /// What the file of a state of so many bytes takes, at most.
     pub(crate) fn file_bytes_max(&self, state_bytes: u64) -> u64 {
-        let block = u64::from(self.options.block_bytes).max(8);
-        let checksums = (state_bytes / (block - 4) + 1).saturating_mul(4);
-        state_bytes.saturating_add(checksums).saturating_add(HEADS_BYTES_MAX)
+        file_bytes_max(&self.options, state_bytes)
     }
 
     /// Holds so much space for the next own snapshot, and gives back what is beyond it. That

@@ -164,8 +164,7 @@ impl SnapshotStore {
     /// Allows attachments to be added. Otherwise they are only read.
     pub(super) fn writable(mut self, settings: Option<AttachmentSettings>) -> Self {
         let (stop, reserved) = (self.stop.clone(), Arc::clone(&self.reserved));
-        let piece_bytes_max = self.options.piece_bytes_max;
-        let writing = Writing { settings, piece_bytes_max, stop, reserved };
+        let writing = Writing { settings, options: self.options, stop, reserved };
         self.attachments = Attachments::new(Arc::clone(&self.disk), Some(writing));
         self
     }
@@ -256,15 +255,20 @@ impl SnapshotStore {
         test: impl FnOnce() -> io::Result<()>,
     ) -> Result<SnapshotId, SnapshotError> {
         let stored = Stored { position: point.position, origin: Origin::Own };
-        let id = self.write_next(point, head, state, test, stored);
-        let id = id.map_err(|source| self.write_error(NEXT, source))?;
-        let found = self.verify(stored)?;
-        match found == id {
-            true => Ok(id),
-            false => {
-                Err(self.damaged(stored, "it failed verification after it was written".into()))
-            }
+        self.write_next(point, head, state, test, stored)
+            .map_err(|source| self.write_error(NEXT, source))
+    }
+
+    /// Reads the new snapshot from the medium before it gets its name, because it may replace an
+    /// intact one of the same position.
+    fn verify_next(&self, id: SnapshotId) -> io::Result<()> {
+        let file = self.disk.open(NEXT)?;
+        let reader =
+            StateReader::open(file.as_ref(), NEXT, &self.stop).map_err(io::Error::other)?;
+        if reader.verify()?.id == id {
+            return Ok(());
         }
+        Err(io::Error::other("it failed verification after it was written"))
     }
 
     /// Writes a snapshot into the space that is held for it, and beyond that if it must. After a
@@ -280,6 +284,7 @@ impl SnapshotStore {
         let _turn = self.reserved.lock();
         let (file, reserved) = self.open_reserved()?;
         let written = self.write_file(file, point, head, state).and_then(|id| {
+            self.verify_next(id)?;
             test()?;
             self.publish(NEXT, stored)?;
             Ok(id)

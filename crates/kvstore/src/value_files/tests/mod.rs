@@ -68,7 +68,7 @@ fn fill(files: &Arc<ValueFiles>, seeds: std::ops::Range<u64>) -> Vec<Arc<StoredV
 }
 
 fn checkpoint(files: &ValueFiles, values: &[Arc<StoredValue>]) -> Vec<Attachment> {
-    files.prepare_checkpoint(|| values.iter())
+    files.prepare_checkpoint(0, || values.iter())
 }
 
 #[test]

@@ -247,6 +247,35 @@ fn deletes_free_a_disk_that_is_full_to_the_last_byte() {
 }
 
 #[test]
+fn a_collection_on_a_full_disk_leaves_the_space_for_its_checkpoint() {
+    let disk = SimDisk::new();
+    let mut server = filled(&disk, 240);
+    // Small values make the checkpoint larger than a value file.
+    for key in 0..240 {
+        let (key, value) = (&[key, 0], &random(key.into(), 200));
+        server.write(Operation::Set { key, value, condition: Condition::None }).unwrap();
+    }
+    server.pass(100).unwrap();
+    // The reserve is lost if a follower still needs the previous checkpoint and its files.
+    let needed = server.store().state_bytes_max().unwrap();
+    drop(server);
+    disk.disk().subdirectory("snapshots").unwrap().remove("next.writing").unwrap();
+    disk.set_room(Some(disk.used() + needed * 3 / 4));
+    let mut server = Server::start(&disk).unwrap();
+    for key in (0..240).filter(|key| key % 2 != 0) {
+        server.write(Operation::Delete { key: &[key], condition: Condition::None }).unwrap();
+    }
+    server.compact().unwrap();
+    server.pass(2000).unwrap();
+    let events = server.replica.take_snapshot_events();
+    let failed = events.iter().find(|it| matches!(it, SnapshotEvent::NotWritten { .. }));
+    assert!(failed.is_none(), "{failed:?}");
+    assert!(value_file_bytes(&disk) < 170_000, "{}", value_file_bytes(&disk));
+    let server = server.restart(&disk);
+    assert!((0..240).step_by(2).all(|key| server.get(key) == Some(value(key.into()))));
+}
+
+#[test]
 fn files_appear_only_at_the_feature_level_and_then_take_the_earlier_values() {
     let disk = SimDisk::new();
     let mut server = Server::create(&disk, FeatureLevel::ETCD);
@@ -303,6 +332,24 @@ fn a_command_waits_for_the_repair_of_its_value() {
         !value_files(&disk).contains(&path)
             || disk.contents(&path).unwrap()[16..].starts_with(&value(0))
     );
+}
+
+#[test]
+fn a_command_keeps_waiting_while_other_values_are_repaired() {
+    let disk = SimDisk::new();
+    let mut server = filled(&disk, 100);
+    for path in value_files(&disk) {
+        disk.corrupt(&path, |bytes| bytes[16..].fill(0));
+    }
+    let condition = Condition::Value(&value(0));
+    assert!(server.write(Operation::Set { key: &[0], value: b"new", condition }).is_err());
+    for key in (0..50).rev() {
+        let record = server.store().view().record(&[key]).unwrap().clone();
+        assert!(record.load().is_err() && record.repair(&value(key.into())));
+        server.pass(5).unwrap();
+    }
+    server.pass(100).unwrap();
+    assert_eq!(server.get(0).unwrap(), b"new");
 }
 
 #[test]
