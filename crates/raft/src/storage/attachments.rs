@@ -163,10 +163,10 @@ impl Attachments {
         available.saturating_sub(file_bytes_max(options, state_bytes))
     }
 
-    /// Gives up to `bytes` of the space that is reserved for the next snapshot, but keeps enough for
-    /// a state of `state_bytes`. A state machine that counts this space in
-    /// [`state_bytes_max`](crate::StateMachine::state_bytes_max) can then rewrite an attachment on a
-    /// full disk.
+    /// Gives up to `bytes` of the space that is reserved for the next snapshot, but keeps enough
+    /// for a state of `state_bytes`. A state machine that counts this space in
+    /// [`state_bytes_max`](crate::StateMachine::state_bytes_max) can then rewrite an attachment on
+    /// a full disk.
     ///
     /// # Errors
     /// The disk failed.
