@@ -425,7 +425,7 @@ pub(crate) struct BenchArgs {
     #[arg(long, value_name = "N", default_value_t = 1,
           value_parser = clap::value_parser!(u32).range(1..=10_000))]
     pub(crate) pipeline: u32,
-    /// Size of each value in bytes
+    /// Number of random bytes in each value
     #[arg(long, value_name = "BYTES", default_value_t = 100,
           value_parser = clap::value_parser!(u32).range(0..=1_572_864))]
     pub(crate) value_size: u32,

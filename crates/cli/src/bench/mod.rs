@@ -187,7 +187,7 @@ async fn measure(
     given_up: Pin<&mut impl Future<Output = ()>>,
 ) -> Result<Measured, Failure> {
     let workers = u64::from(args.clients) * u64::from(args.pipeline);
-    let value = Bytes::from(vec![b'x'; args.value_size as usize]);
+    let values = RandomValues::new(args.value_size as usize);
     let start = Instant::now();
     let pace = match args.rate {
         None => Pace::closed(args.duration),
@@ -201,7 +201,7 @@ async fn measure(
             timeout,
             operation: args.operation,
             keys: args.keys,
-            value: value.clone(),
+            values: values.clone(),
             random: SplitMix(number),
             tally: Arc::clone(&tally),
         };
@@ -232,7 +232,7 @@ struct Worker {
     timeout: Duration,
     operation: BenchOperation,
     keys: u64,
-    value: Bytes,
+    values: RandomValues,
     random: SplitMix,
     /// Shared by all: a thousand histograms would push everything else out of the caches.
     tally: Arc<Mutex<Tally>>,
@@ -263,7 +263,7 @@ impl Worker {
             BenchOperation::Mixed => self.random.next().is_multiple_of(2),
         };
         let result = if writes {
-            self.client.set(key, self.value.clone()).await.map(|_| false)
+            self.client.set(key, self.values.pick(&mut self.random)).await.map(|_| false)
         } else {
             self.client.get(key).await.map(|found| found.is_some())
         };
@@ -276,6 +276,31 @@ impl Worker {
             Err(error) if error.nothing_happened() => tally.failed(error),
             Err(error) => tally.in_doubt(error),
         }
+    }
+}
+
+/// Values that the servers cannot compress, because compression would inflate the throughput. They
+/// are slices of one buffer, so a request needs no time or memory to generate its value.
+#[derive(Clone)]
+struct RandomValues {
+    buffer: Bytes,
+    value_size: usize,
+}
+
+impl RandomValues {
+    /// The number of distinct values. The buffer is much larger than a value file's dictionary.
+    const OFFSETS: usize = 8 << 20;
+
+    fn new(value_size: usize) -> RandomValues {
+        let mut random = SplitMix(u64::MAX);
+        let words = (Self::OFFSETS + value_size).div_ceil(8);
+        let words: Vec<[u8; 8]> = (0..words).map(|_| random.next().to_le_bytes()).collect();
+        RandomValues { buffer: words.into_flattened().into(), value_size }
+    }
+
+    fn pick(&self, random: &mut SplitMix) -> Bytes {
+        let offset = random.next() as usize % Self::OFFSETS;
+        self.buffer.slice(offset..offset + self.value_size)
     }
 }
 
@@ -294,7 +319,18 @@ impl SplitMix {
 
 #[cfg(test)]
 mod tests {
-    use super::common_prefix;
+    use super::{RandomValues, SplitMix, common_prefix};
+
+    #[test]
+    fn values_have_the_requested_size_and_do_not_compress() {
+        for (size, count) in [(0, 1), (101, 1000), (4096, 32), (1_572_864, 1)] {
+            let (values, mut random) = (RandomValues::new(size), SplitMix(0));
+            let all: Vec<u8> = (0..count).flat_map(|_| values.pick(&mut random)).collect();
+            assert_eq!(all.len(), size * count);
+            let compressed = zstd::bulk::compress(&all, 3).unwrap().len();
+            assert!(compressed * 100 >= all.len() * 95, "{count} of {size} bytes: {compressed}");
+        }
+    }
 
     #[test]
     fn what_is_deleted_is_what_a_bench_writes_and_little_else() {
