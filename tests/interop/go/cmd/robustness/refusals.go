@@ -34,7 +34,8 @@ func isJustified(o operation, all []operation) bool {
 	is := func(err error) bool { return strings.HasSuffix(o.response.Error, err.Error()) }
 	switch read := o.request.Range; {
 	case read != nil && is(rpctypes.ErrCompacted):
-		return mayBeCompacted(read.Revision, o.Return, all)
+		// The current revision is never compacted.
+		return read.Revision > 0 && mayBeCompacted(read.Revision, o.Return, all)
 	case read != nil && is(rpctypes.ErrFutureRev):
 		return !slices.ContainsFunc(all, func(other operation) bool {
 			return other.Return < o.Call && other.response.Revision >= read.Revision

@@ -97,14 +97,18 @@ func (r round) run(totals counts) error {
 			written, received := faults.Snapshots(c, i)
 			totals[snapshots] += written
 			totals[transfers] += received
+			err = errors.Join(err, faults.CheckNoDamage(c, i))
 		}
 		if len(recorded.Reports) > 0 {
 			err = errors.Join(err, recorded.check(r.profile.traffic.ExpectUniqueRevision(), c.Dir()))
 		}
+		if err == nil {
+			err = recorded.count(totals)
+		}
 		if err != nil {
 			return errors.Join(err, recorded.save(c.Dir()))
 		}
-		return recorded.count(totals)
+		return nil
 	})
 }
 

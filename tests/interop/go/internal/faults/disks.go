@@ -104,6 +104,17 @@ func (in *Injector) fullDisk(r roles) error {
 	return err
 }
 
+// CheckNoDamage fails if a member has reported a damaged value file or snapshot. No fault corrupts
+// synced data, and retries and repairs would hide a missing sync from the clients.
+func CheckNoDamage(c *cluster.Cluster, member int) error {
+	for _, event := range []string{"value-damaged", "snapshot-damaged"} {
+		if count(c.LogFile(member), event) > 0 {
+			return fmt.Errorf("s%d has logged %s", member+1, event)
+		}
+	}
+	return nil
+}
+
 // count returns how often a file contains text. A missing file counts as empty.
 func count(path, text string) int {
 	contents, _ := os.ReadFile(path)

@@ -10,7 +10,11 @@ import (
 var OfMembers = []Fault{
 	{"long-absence", (*Injector).longAbsence},
 	{"replace-member", func(in *Injector, r roles) error {
-		return in.Cluster.Rejoin(in.victim(r), r.other)
+		member := in.victim(r)
+		if err := in.killNow([]int{member}); err != nil {
+			return err
+		}
+		return in.Cluster.Rejoin(member, r.other)
 	}},
 }
 
