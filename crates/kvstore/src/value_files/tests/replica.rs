@@ -247,6 +247,19 @@ fn deletes_free_a_disk_that_is_full_to_the_last_byte() {
 }
 
 #[test]
+fn a_collection_without_free_space_writes_into_the_reserve() {
+    let disk = SimDisk::new();
+    let mut server = filled(&disk, 240);
+    server.pass(100).unwrap();
+    disk.set_room(Some(disk.used()));
+    // The replica does not run, so it cannot free space in any other way.
+    let (store, files) = (server.store(), server.store().value_files().unwrap());
+    let before = files.usage().collected_bytes;
+    files.prepare_checkpoint(store.checkpoint_bytes_max(), || store.stored_values().step_by(4));
+    assert!(files.usage().collected_bytes > before);
+}
+
+#[test]
 fn a_collection_on_a_full_disk_leaves_the_space_for_its_checkpoint() {
     let disk = SimDisk::new();
     let mut server = filled(&disk, 240);
