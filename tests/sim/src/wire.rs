@@ -77,11 +77,13 @@ impl World {
             return Ok(());
         }
         if let (BootstrapStatus::Joining { .. }, Some(process)) =
-            (said, &mut self.servers[to].process)
+            (&said, &mut self.servers[to].process)
         {
             process.joiners.insert(from.id, from);
         }
-        self.answer_standing(to, number_of(from.id));
+        if self.servers[to].bootstrap_status().is_some_and(|own| own.may_respond_to(&said)) {
+            self.answer_standing(to, number_of(from.id));
+        }
         Ok(())
     }
 

@@ -113,6 +113,16 @@ pub enum BootstrapStatus {
     },
 }
 
+impl BootstrapStatus {
+    /// Whether this status may be sent in response to `received`. Two moved servers both wait to
+    /// join, and would otherwise respond to each other without end.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn may_respond_to(&self, received: &Self) -> bool {
+        !matches!((self, received), (Self::Joining { .. }, Self::Joining { .. }))
+    }
+}
+
 /// A cluster, as one of its servers knows it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ClusterInfo {

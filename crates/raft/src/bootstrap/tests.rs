@@ -357,3 +357,12 @@ fn where_the_cluster_exists_empty_servers_found_none_and_join_it_when_they_hear_
     servers[0].record_status(member(2, 2), founded(&initial_cluster, configuration));
     assert_eq!(known_as(&servers[0]), KnownAs::OtherIncarnation);
 }
+
+#[test]
+fn a_request_to_join_is_not_a_response_to_another() {
+    let joining = BootstrapStatus::Joining { address: "127.0.0.1:1".into() };
+    let new = BootstrapStatus::New { name: "demo".into(), initial_servers: Vec::new() };
+    assert!(!joining.may_respond_to(&joining));
+    // A new server must still learn that it cannot create a cluster with this one.
+    assert!(joining.may_respond_to(&new));
+}

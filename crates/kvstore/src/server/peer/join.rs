@@ -49,8 +49,8 @@ impl Peers {
             events.emit(&Event::JoinRequested { server: member.id, address: address.clone() });
         }
         self.join_requests.record(connection, status);
-        if let Some(status) = local.bootstrap_status() {
-            connection.send_bootstrap_status(&status);
+        if let Some(own) = local.bootstrap_status().filter(|own| own.may_respond_to(status)) {
+            connection.send_bootstrap_status(&own);
         }
     }
 
