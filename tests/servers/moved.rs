@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use kvstore::blocking::Wait;
-use kvstore::client::{Client, ClientOptions};
+use kvstore::client::{Client, ClientOptions, Endpoint};
 use serde_json::Value;
 use verify::cluster::{Cluster, Settings, Shell, eventually};
 
@@ -140,6 +140,68 @@ fn a_cluster_that_moves_as_a_whole_finds_itself() {
     cluster.kvctl(&["set", "ana", "5"]).expect_code(0);
     cluster.server_mut("s2").kill();
     cluster.kvctl(&["set", "ana", "6", "--timeout", "20s"]).expect_code(0);
+}
+
+/// Kills all servers after s1 has appended entries that no other server has read. Returns the last
+/// index of its log.
+fn kill_with_uncommitted_entries(cluster: &mut Cluster) -> u64 {
+    const ENTRIES: u64 = 50;
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+    let endpoint: Endpoint = cluster.server("s1").address().to_string().into();
+    let followers = &cluster.servers()[1..];
+    // The attempt is repeated if s1 steps down before the writes arrive.
+    let last = eventually("s1 to have uncommitted entries", 4 * LIMIT, || {
+        followers.iter().for_each(|server| server.resume());
+        cluster.transfer_leadership("s1");
+        runtime.block_on(async {
+            let endpoints = vec![endpoint.clone()];
+            let options = ClientOptions { endpoints, timeout: LIMIT, ..ClientOptions::default() };
+            let client = Client::new(options).unwrap();
+            client.set("a", "old").await.unwrap();
+            followers.iter().for_each(|server| server.pause());
+            let mut writes = tokio::task::JoinSet::new();
+            for number in 0..ENTRIES {
+                let client = client.clone();
+                writes.spawn(async move { client.set(format!("lost{number}"), "").await });
+            }
+            for _ in 0..100 {
+                let status = client.status(&endpoint).await.ok()?;
+                if status.durable >= status.commit + ENTRIES {
+                    return Some(status.durable);
+                }
+                tokio::time::sleep(Duration::from_millis(20)).await;
+            }
+            None
+        })
+    });
+    cluster.kill_all();
+    last
+}
+
+#[test]
+fn a_cluster_moves_although_its_longest_log_has_outdated_members() {
+    let mut cluster = Cluster::started(KVCTL, 4);
+    let longest = kill_with_uncommitted_entries(&mut cluster);
+    for id in ["s2", "s3", "s4"] {
+        cluster.start(id);
+    }
+    cluster.transfer_leadership("s2");
+    cluster.kvctl(&["member", "remove", "s4", "--yes", "--timeout", "20s"]).expect_code(0);
+    cluster.kvctl(&["set", "a", "new", "--timeout", "20s"]).expect_code(0);
+    let newest = eventually("the status of s2", LIMIT, || {
+        let status = cluster.status()?;
+        status["members"].as_array()?.iter().find(|it| it["id"] == "s2")?["last"].as_u64()
+    });
+    assert!(newest < longest);
+
+    let ids = ["s1", "s2", "s3"];
+    cluster.kill_all();
+    cluster.relocate(&ids);
+    for id in ids {
+        cluster.start(id);
+    }
+    wait_until_found(&cluster, &ids);
+    assert_eq!(cluster.kvctl(&["get", "a", "--timeout", "20s"]).expect_code(0).stdout, "new\n");
 }
 
 #[test]

@@ -26,6 +26,7 @@ impl Server {
             name: self.settings.attributes().name().map(str::to_owned),
             differs_from: self.comparison.differs_from(&self.local),
             etcd_files: etcd_files(&self.local),
+            last_term: self.local.node().map(|node| node.last().term.0),
         }
     }
 }

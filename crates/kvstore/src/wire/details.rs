@@ -54,6 +54,9 @@ pub struct DetailReport {
     /// own had the majority. A report may end before this field.
     #[serde(skip)]
     pub differs_from: Vec<String>,
+    /// The term of the last entry of its log, if it has a log. A report may end before this field.
+    #[serde(skip)]
+    pub last_term: Option<u64>,
 }
 
 /// Why a server refuses writes. It is a name, so that clients can show reasons that are newer than
@@ -91,15 +94,20 @@ impl Message for DetailReport {
 
     fn encode_body(&self, out: &mut BytesMut) {
         codec::append(out, self);
-        let has_mismatch = !self.differs_from.is_empty();
-        if self.name.is_some() || self.etcd_files.is_some() || has_mismatch {
+        // A field is written if it or a later one has a value.
+        let writes_mismatch = !self.differs_from.is_empty() || self.last_term.is_some();
+        let writes_files = self.etcd_files.is_some() || writes_mismatch;
+        if self.name.is_some() || writes_files {
             codec::append(out, &self.name);
         }
-        if self.etcd_files.is_some() || has_mismatch {
+        if writes_files {
             codec::append(out, &self.etcd_files);
         }
-        if has_mismatch {
+        if writes_mismatch {
             codec::append(out, &self.differs_from);
+        }
+        if self.last_term.is_some() {
+            codec::append(out, &self.last_term);
         }
     }
 
@@ -116,8 +124,12 @@ impl Message for DetailReport {
         if rest.is_empty() {
             return Ok(DetailReport { name, etcd_files, ..report });
         }
-        let (ServerIds(differs_from), _later_fields) = codec::take("DetailReport", rest)?;
-        Ok(DetailReport { name, etcd_files, differs_from, ..report })
+        let (ServerIds(differs_from), rest) = codec::take("DetailReport", rest)?;
+        if rest.is_empty() {
+            return Ok(DetailReport { name, etcd_files, differs_from, ..report });
+        }
+        let (last_term, _later_fields) = codec::take("DetailReport", rest)?;
+        Ok(DetailReport { name, etcd_files, differs_from, last_term, ..report })
     }
 }
 

@@ -5,7 +5,50 @@ use std::collections::BTreeSet;
 
 use raft::node::{Incarnation, Member, NodeId};
 
-use crate::wire::response::{self, MemberKind, StatusReport};
+use crate::client::{ClusterStatus, Endpoint, Transport};
+use crate::wire::response::{self, MemberKind, ServerRole, StatusReport};
+
+/// The report of a server that has a log but no leader.
+pub(super) struct LeaderlessReport<'a> {
+    pub(super) status: &'a StatusReport,
+    /// The term of its last entry. Older releases do not report it.
+    last_term: Option<u64>,
+}
+
+/// Selects the leaderless servers of `cluster`, and requests the term of each one's last entry.
+/// A server that fails to respond is left out.
+pub(super) async fn leaderless_reports<'a>(
+    client: &Transport,
+    all: &'a ClusterStatus,
+    cluster: Option<[u8; 16]>,
+) -> Vec<LeaderlessReport<'a>> {
+    let mut reports = Vec::new();
+    for server in &all.servers {
+        // Another process with the same ID may respond at the previous address.
+        let endpoint = Endpoint { id: None, address: server.endpoint.address.clone() };
+        if let Ok(status) = &server.report
+            && status.cluster_id == cluster
+            && status.leader.is_none()
+            && status.last > 0
+            && status.role != ServerRole::Removed
+            && let Ok(details) = client.details(&endpoint).await
+        {
+            let last_term = details.and_then(|it| it.last_term);
+            reports.push(LeaderlessReport { status, last_term });
+        }
+    }
+    reports
+}
+
+/// The server whose log would win an election. A former leader can have a longer log, but an
+/// outdated member list. If a term is unknown, only the lengths can be compared.
+pub(super) fn newest_log<'a>(reports: &[LeaderlessReport<'a>]) -> Option<&'a StatusReport> {
+    let has_terms = reports.iter().all(|it| it.last_term.is_some());
+    let newest = reports
+        .iter()
+        .max_by_key(|it| (it.last_term.filter(|_| has_terms), it.status.last, it.status.commit));
+    newest.map(|it| it.status)
+}
 
 /// The members that a server lists.
 pub(super) fn listed(report: &StatusReport) -> impl Iterator<Item = (Member, &str)> {

@@ -21,12 +21,14 @@ use raft::storage::DataDir;
 use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep};
 
-use super::member_reports::{incarnations_of, is_same_member, listed, reports_of, voters_of};
+use super::member_reports::{
+    LeaderlessReport, incarnations_of, is_same_member, leaderless_reports, listed, newest_log,
+    reports_of, voters_of,
+};
 use super::relocation::{Listing, Relocation};
 use super::{Peers, server_addresses};
 use crate::client::{
-    ClusterStatus, Endpoint, Security, ServerCondition, ServerStatus, Settings, Transport,
-    access_error,
+    Endpoint, Security, ServerCondition, ServerStatus, Settings, Transport, access_error,
 };
 use crate::config::FullConfig;
 use crate::server::error::ServeError;
@@ -97,7 +99,8 @@ async fn search(server: &SharedServer) -> Result<(), ServeError> {
     let leaders = status.reports().filter(|it| it.role == ServerRole::Leader);
     let leader = leaders.filter(|it| it.cluster_id == ours).max_by_key(|it| it.term);
     let Some(leader) = leader else {
-        let result = step(server, |it| it.continue_without_leader(&status));
+        let reports = leaderless_reports(&client, &status, ours).await;
+        let result = step(server, |it| it.continue_without_leader(&reports));
         step(server, |it| it.report_warning());
         return result;
     };
@@ -365,10 +368,9 @@ impl Search<'_> {
 
     /// No server leads. If the log lists too few voters where they are, all take another
     /// incarnation as soon as all are ready, and elect a leader.
-    fn continue_without_leader(&mut self, status: &ClusterStatus) -> Result<(), ServeError> {
-        let answers = self.answers_of_members(status);
-        let newest = answers.iter().copied().max_by_key(|report| (report.last, report.commit));
-        let voters = newest.map(voters_of).unwrap_or_default();
+    fn continue_without_leader(&mut self, all: &[LeaderlessReport<'_>]) -> Result<(), ServeError> {
+        let answers: Vec<&StatusReport> = all.iter().map(|it| it.status).collect();
+        let voters = newest_log(all).map(voters_of).unwrap_or_default();
         let known = incarnations_of(&voters, &answers);
         let is_listed =
             known.iter().any(|it| *it == self.local.me || Some(*it) == self.local.previous());
@@ -402,17 +404,6 @@ impl Search<'_> {
             self.elect_replacements(replacements);
         }
         Ok(())
-    }
-
-    /// What the servers of this cluster say of themselves that have a log and no leader.
-    fn answers_of_members<'a>(&self, status: &'a ClusterStatus) -> Vec<&'a StatusReport> {
-        let is_leaderless_member = |report: &&StatusReport| {
-            report.cluster_id == self.local.cluster_id()
-                && report.leader.is_none()
-                && report.last > 0
-                && report.role != ServerRole::Removed
-        };
-        status.reports().filter(is_leaderless_member).collect()
     }
 
     /// Whether enough voters for a leader are where the log lists them.
