@@ -13,7 +13,7 @@ use super::agenda::{MILLISECOND, SECOND};
 use super::happening::Happening;
 use super::plan::FaultKind;
 use super::rng::{RandomExt, Single};
-use super::server::{address, number_of};
+use super::server::{Server, address, number_of};
 use super::world::World;
 
 /// Between two looks at the cluster.
@@ -273,19 +273,30 @@ impl World {
             let learners = configuration.learners().to_vec();
             let parts = ConfigurationParts { voters, outgoing: Vec::new(), learners };
             let Ok(replacements) = Configuration::from_parts(parts) else { continue };
-            let it = &mut self.servers[server];
-            for Voter { member, address } in replacements.voters() {
-                if *member != it.member() {
-                    it.known_peers.add_address(*member, address);
+            if let Some(process) = &mut self.servers[server].process {
+                process.driver.replica_mut().set_replacements(replacements.clone());
+            }
+            self.learn_replacements(server, &replacements);
+            // A real server reads the voters from the newest log, because its own may lack some.
+            let last = |it: &Server| it.node().map(|node| (node.last().term, node.last().index));
+            if self.servers.iter().all(|other| last(other) <= last(&self.servers[server])) {
+                for voter in replacements.voters() {
+                    self.learn_replacements(number_of(voter.member.id), &replacements);
                 }
             }
-            if let Some(process) = &mut it.process {
-                process.driver.replica_mut().set_replacements(replacements);
-            }
-            self.follow_new_addresses(server);
-            self.follow_peers(server);
         }
         Ok(())
+    }
+
+    fn learn_replacements(&mut self, server: usize, replacements: &Configuration) {
+        let it = &mut self.servers[server];
+        for Voter { member, address } in replacements.voters() {
+            if *member != it.member() {
+                it.known_peers.add_address(*member, address);
+            }
+        }
+        self.follow_new_addresses(server);
+        self.follow_peers(server);
     }
 
     pub(super) fn choose_change(&mut self, leader: usize, wanted: ChangeKind) -> Option<Change> {
