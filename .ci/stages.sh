@@ -6,7 +6,7 @@
 RELEASES=(3e2dbf6c 2da1591 45441be)
 # The releases that added to the Rust API, the newest first.
 API_RELEASES=(b9ffe323 "${RELEASES[@]}")
-SEED_STAGES=(seeds-{1..10})
+SEED_STAGES=(seeds-{1..5})
 BUG_STAGES=(bugs-{1..8})
 # A stage should take at most 20 minutes on two cores. It is killed after an hour.
 export STAGE_SECONDS=3600
@@ -31,7 +31,7 @@ list_stages() {
     tests/interop/run --list | awk '{ name = $1; $1 = ""; printf "%-28s%s\n", "interop-" name, $0 }'
     printf '%-28s Checks that the tests detect every injected bug of this part.\n' "${BUG_STAGES[@]}"
     fuzz_stages | xargs printf '%-28s Runs that fuzz target.\n'
-    printf '%-28s Simulates 1,000 seeds.\n' "${SEED_STAGES[@]}"
+    printf '%-28s Simulates 2,000 seeds.\n' "${SEED_STAGES[@]}"
 }
 
 all_stages() { list_stages | cut -d ' ' -f 1; }
@@ -228,12 +228,12 @@ stage_canary() { detect_bugs canary --searches --some 1; }
 
 run_bugs() { detect_bugs --part "$1" --parts "${#BUG_STAGES[@]}"; }
 
-# The simulator has one thread, so two processes share the seeds. Each needs at least 400 seeds, or
+# The simulator has one thread, so two processes share the seeds. Each needs 1,000 seeds, or
 # it does not check that every fault and invariant was exercised.
 run_seeds() {
     cargo build --profile sim --locked -p sim
     seq 2 | xargs -P "$(nproc)" -I {} \
-        "$CARGO_TARGET_DIR/sim/sim" --seeds 500 --by "$CI_SEED part $1.{}"
+        "$CARGO_TARGET_DIR/sim/sim" --seeds 1000 --by "$CI_SEED part $1.{}"
 }
 
 # Compares the Rust API with the newest release.

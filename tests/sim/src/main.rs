@@ -76,8 +76,8 @@ enum Output {
     Json,
 }
 
-/// In so many seeds everything happens that can.
-const SEEDS_FOR_ALL: u64 = 400;
+/// A run of this many seeds must cover every case. The rarest occurs about once in 85 seeds.
+const SEEDS_FOR_ALL: u64 = 1_000;
 
 /// How this program is called.
 const PROGRAM: &str = "cargo run --profile sim -p sim --";
