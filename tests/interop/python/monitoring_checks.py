@@ -22,6 +22,7 @@ from monitoring_processes import (
     QUOTA_BYTES,
     REPOSITORY,
     TIMEOUT_SECONDS,
+    Backup,
     Server,
     api,
     kvctl,
@@ -133,10 +134,21 @@ def check_healthy_cluster(servers: list[Server]) -> None:
     require(not fired_alerts(), f"alerts fired on a healthy cluster: {fired_alerts()}")
 
 
+def backup_metric_names() -> set[str]:
+    """The backup process has its own metrics, which the example does not scrape by default."""
+    backup = Backup()
+    backup.start()
+    try:
+        wait_for("the metrics of the backup", lambda: bool(backup.metrics()), True)
+        return set(re.findall(r"(?m)^\w+", backup.metrics().decode()))
+    finally:
+        backup.kill()
+
+
 def check_rule_inputs() -> None:
     """A rule with a misspelled metric would never fire, although its unit test passes."""
     names = set(re.findall(r"(?<![:\w])(?:etcd|kvctl|process)_\w+", RULES))
-    missing = names - set(api("label/__name__/values"))
+    missing = names - set(api("label/__name__/values")) - backup_metric_names()
     require(not missing, f"the rules use unknown metrics: {missing}")
     rules = [rule for group in api("rules")["groups"] for rule in group["rules"]]
     failed = [rule["name"] for rule in rules if rule["health"] != "ok"]

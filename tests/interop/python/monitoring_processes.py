@@ -20,6 +20,7 @@ KVCTL = os.environ.get("KVCTL_BIN", "kvctl")
 MIB = 1 << 20
 DISK_BYTES = 64 * MIB
 QUOTA_BYTES = 4 * MIB
+BACKUP_ADDRESS = "127.0.0.1:9379"
 PROMETHEUS_ADDRESS = "127.0.0.1:9090"
 TIMEOUT_SECONDS = 60
 
@@ -77,6 +78,16 @@ class Server(Process):
         request = Request(f"https://{self.host}:2379/v3/kv/put", json.dumps(body).encode())
         with urlopen(request, timeout=TIMEOUT_SECONDS, context=tls) as response:
             response.read()
+
+
+class Backup(Process):
+    def __init__(self) -> None:
+        options = ["--config", "kv.toml", "--metrics", BACKUP_ADDRESS]
+        super().__init__("backup", [KVCTL, "backup", "run", "archive", *options])
+
+    def metrics(self) -> bytes:
+        with urlopen(f"http://{BACKUP_ADDRESS}/metrics", timeout=TIMEOUT_SECONDS) as response:
+            return bytes(response.read())
 
 
 def prepare_cluster(servers: list[Server]) -> None:
