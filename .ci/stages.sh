@@ -99,7 +99,8 @@ stage_clippy() {
 
 # Runs the linters and type checkers for Go, Python, JavaScript and shell.
 stage_linters() {
-    shellcheck --external-sources .ci/{run,check-platforms,*.sh} tests/harness/stand-ins/*
+    shellcheck --external-sources .ci/{run,check-platforms,*.sh} tests/harness/stand-ins/* \
+        tests/compat/unstable-rustdoc
     tests/interop/lint
     tests/ui/lint
 }
@@ -108,7 +109,9 @@ stage_linters() {
 stage_runner() { python3 -B .ci/test_runner.py; }
 
 # Builds the API documentation, without warnings.
-stage_rustdoc() { RUSTDOCFLAGS="-D warnings" cargo doc --workspace --no-deps --locked; }
+stage_rustdoc() {
+    RUSTDOCFLAGS="-D warnings" cargo doc --workspace --all-features --no-deps --locked
+}
 
 # Runs the unit tests and the golden scripts.
 stage_unit_tests() { cargo_test --no-fail-fast --lib --test scripts; }
