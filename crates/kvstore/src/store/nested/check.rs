@@ -15,7 +15,7 @@ impl NestedTxn {
     /// Checks a transaction that was decoded. Keys that are only read, compared or deleted may have
     /// any length, because they simply match nothing.
     pub(in crate::store) fn validate(&self, limits: &CommandLimits) -> Result<(), Invalid> {
-        self.check_writes(Conflicts::All, |_| true)?;
+        self.check_writes(Conflicts::All)?;
         self.check_sizes(limits)
     }
 
@@ -60,7 +60,7 @@ impl NestedTxn {
     #[must_use]
     pub fn may_change_a_key_twice(&self) -> bool {
         self.steps().any(|step| matches!(step, Step::Delete(_)))
-            && self.check_writes(Conflicts::All, |_| true).is_err()
+            && self.check_writes(Conflicts::All).is_err()
     }
 
     /// Checks that the blocks form a tree within the limits, and that the writes have none of the
@@ -70,10 +70,8 @@ impl NestedTxn {
     /// [`Invalid::WrittenTwice`], or [`Invalid::Undecodable`] with the limit that is exceeded.
     pub fn check_structure(&self) -> Result<(), Invalid> {
         self.check_tree(LARGE_DEPTH_MAX).map_err(Undecodable::Body)?;
-        self.check_writes(Conflicts::OfEtcd, |_| true)?;
-        self.check_writes(Conflicts::All, |put| {
-            matches!(put, Step::Put { value: None, .. } | Step::Put { lease: SetLease::Keep, .. })
-        })
+        self.check_writes(Conflicts::OfEtcd)?;
+        self.check_writes(Conflicts::OfPartialPuts)
     }
 
     /// Checks everything that decoding a log entry requires of its transaction.
@@ -119,13 +117,12 @@ impl NestedTxn {
         }
     }
 
-    /// Looks for conflicts on the keys of the puts that `is_checked` selects.
-    fn check_writes(&self, kind: Conflicts, is_checked: fn(&Step) -> bool) -> Result<(), Invalid> {
+    fn check_writes(&self, kind: Conflicts) -> Result<(), Invalid> {
         if self.steps().filter(|step| step.is_write()).nth(1).is_none() {
             return Ok(());
         }
         let put_keys = self.steps().filter_map(|step| match step {
-            Step::Put { key, .. } if is_checked(step) => Some(&**key),
+            Step::Put { key, .. } if kind.applies_to(step) => Some(&**key),
             _ => None,
         });
         let mut keys: Vec<&[u8]> = put_keys.collect();
@@ -152,6 +149,7 @@ impl NestedTxn {
         for step in deletes.chain(blocks).chain(puts) {
             let mut own = Writes::default();
             match (step, self.block_of(step)) {
+                (Step::Put { .. }, _) if !kind.applies_to(step) => continue,
                 (Step::Put { key, .. }, _) => own.puts.extend(keys.binary_search(&&**key)),
                 (Step::Delete(Keys::Range(_, None)), _) if kind == Conflicts::OfEtcd => continue,
                 (Step::Delete(deleted), _) => {
@@ -166,7 +164,8 @@ impl NestedTxn {
                 }
                 (_, None) => continue,
             }
-            let deleted_later = || own.deletes_one_of(&all.puts).filter(|_| kind == Conflicts::All);
+            let deleted_later =
+                || own.deletes_one_of(&all.puts).filter(|_| kind != Conflicts::OfEtcd);
             let conflict = all.puts_one_of(&own.puts).or_else(|| all.deletes_one_of(&own.puts));
             if let Some(rank) = conflict.or_else(deleted_later) {
                 return Err(rank);
@@ -185,6 +184,16 @@ enum Conflicts {
     /// The same, except for a delete that has no upper bound, or whose block follows that of the
     /// put in the same list. Programs rely on the first, to replace all keys in one transaction.
     OfEtcd,
+    /// Like `All`, but only for the puts that keep the value or the lease of their key.
+    OfPartialPuts,
+}
+
+impl Conflicts {
+    fn applies_to(self, put: &Step) -> bool {
+        let is_partial =
+            matches!(put, Step::Put { value: None, .. } | Step::Put { lease: SetLease::Keep, .. });
+        is_partial || self != Conflicts::OfPartialPuts
+    }
 }
 
 /// Operations on two of these iterate over the smaller one, so that no shape of a transaction takes

@@ -161,6 +161,18 @@ fn the_bound_on_values_covers_an_upload_before_it_is_executed() {
 }
 
 #[test]
+fn a_put_that_keeps_its_lease_does_not_conflict_with_the_other_branch() {
+    let put = |lease| Step::Put { key: "1".into(), value: Some("v".into()), lease };
+    let delete = Step::Delete(Keys::Range("0".into(), None));
+    let mut txn = NestedTxn::default();
+    txn.root.then = vec![put(SetLease::None), delete.clone()];
+    txn.root.otherwise = vec![put(SetLease::Keep)];
+    assert!(txn.check_structure().is_ok());
+    txn.root.otherwise.push(delete);
+    assert!(txn.check_structure().is_err());
+}
+
+#[test]
 fn only_the_conflicts_that_etcd_overlooks_are_valid() {
     let put = |lease| Step::Put { key: "1".into(), value: Some("v".into()), lease };
     let (all, one) = (Keys::Range("0".into(), None), Keys::Key("1".into()));
