@@ -36,6 +36,10 @@ func (r *runner) acceptStricter(op *operation, replies *[2][]any) {
 	case op.name == "UserGet" && op.caller.tokens[candidate] == "" && r.accounts.enabled &&
 		want == "etcdserver: user name not found" && got == userEmpty:
 		reason = "UserGet of the empty name needs a login"
+	// etcd checks the login only when it checks the permission for a key.
+	case op.name == "Txn" && op.caller.tokens[candidate] == "" && r.accounts.enabled &&
+		want == "" && got == userEmpty && slices.ContainsFunc(op.requests[candidate], isKeylessTxn):
+		reason = "a transaction without keys needs a login"
 	case op.name == "UserChangePassword" && strings.HasSuffix(want, "for no password user") &&
 		strings.HasPrefix(got, "hashedPassword is not a bcrypt hash"):
 		reason = "an invalid hash has an error of its own"
@@ -49,6 +53,13 @@ func (r *runner) acceptStricter(op *operation, replies *[2][]any) {
 	}
 	r.report.count("stricter", reason)
 	replies[candidate] = replies[reference]
+}
+
+func isKeylessTxn(request proto.Message) bool {
+	txn, _ := request.(*pb.TxnRequest)
+	hasKey := func(op *pb.RequestOp) bool { return !isKeylessTxn(op.GetRequestTxn()) }
+	return txn != nil && len(txn.Compare) == 0 &&
+		!slices.ContainsFunc(slices.Concat(txn.Success, txn.Failure), hasKey)
 }
 
 // isRefused is true for the stream of a caller who is not logged in. kvctl ends such a stream after
