@@ -38,7 +38,8 @@ func (r *runner) acceptStricter(op *operation, replies *[2][]any) {
 		reason = "UserGet of the empty name needs a login"
 	// etcd checks the login only when it checks the permission for a key.
 	case op.name == "Txn" && op.caller.tokens[candidate] == "" && r.accounts.enabled &&
-		want == "" && got == userEmpty && slices.ContainsFunc(op.requests[candidate], isKeylessTxn):
+		at(replies[reference], 0, "response") != nil && got == userEmpty &&
+		slices.ContainsFunc(op.requests[candidate], isKeylessTxn):
 		reason = "a transaction without keys needs a login"
 	case op.name == "UserChangePassword" && strings.HasSuffix(want, "for no password user") &&
 		strings.HasPrefix(got, "hashedPassword is not a bcrypt hash"):
