@@ -64,7 +64,11 @@ impl NestedTxn {
     }
 
     /// Checks that the blocks form a tree within the limits, and that the writes have none of the
-    /// conflicts that etcd rejects. A put that keeps a part of its key must have no conflict.
+    /// conflicts that etcd rejects. A put that keeps a part of its key must not follow a delete of
+    /// that key.
+    ///
+    /// Every server runs this check when it applies an upload, so other rules need a new feature
+    /// level.
     ///
     /// # Errors
     /// [`Invalid::WrittenTwice`], or [`Invalid::Undecodable`] with the limit that is exceeded.
@@ -142,11 +146,7 @@ impl NestedTxn {
     /// keys that the transaction puts matter, and each is represented by its rank in `keys`.
     fn writes_of(&self, steps: &[Step], keys: &[&[u8]], kind: Conflicts) -> Result<Writes, usize> {
         let mut all = Writes::default();
-        // In etcd's order, each put meets exactly the deletes that etcd compares it with.
-        let deletes = steps.iter().filter(|step| matches!(step, Step::Delete(_)));
-        let blocks = steps.iter().filter(|step| matches!(step, Step::Txn(_)));
-        let puts = steps.iter().filter(|step| matches!(step, Step::Put { .. }));
-        for step in deletes.chain(blocks).chain(puts) {
+        for step in kind.in_order(steps) {
             let mut own = Writes::default();
             match (step, self.block_of(step)) {
                 (Step::Put { .. }, _) if !kind.applies_to(step) => continue,
@@ -164,8 +164,7 @@ impl NestedTxn {
                 }
                 (_, None) => continue,
             }
-            let deleted_later =
-                || own.deletes_one_of(&all.puts).filter(|_| kind != Conflicts::OfEtcd);
+            let deleted_later = || own.deletes_one_of(&all.puts).filter(|_| kind == Conflicts::All);
             let conflict = all.puts_one_of(&own.puts).or_else(|| all.deletes_one_of(&own.puts));
             if let Some(rank) = conflict.or_else(deleted_later) {
                 return Err(rank);
@@ -184,11 +183,22 @@ enum Conflicts {
     /// The same, except for a delete that has no upper bound, or whose block follows that of the
     /// put in the same list. Programs rely on the first, to replace all keys in one transaction.
     OfEtcd,
-    /// Like `All`, but only for the puts that keep the value or the lease of their key.
+    /// A delete, followed by a put that keeps the value or the lease of a deleted key.
     OfPartialPuts,
 }
 
 impl Conflicts {
+    /// The order in which each step is compared with the earlier ones.
+    fn in_order(self, steps: &[Step]) -> impl Iterator<Item = &Step> {
+        // etcd compares the deletes first, then the blocks, and then the puts.
+        let pass_of = move |step: &Step| match (self, step) {
+            (Conflicts::OfPartialPuts, _) | (_, Step::Delete(_)) => 0,
+            (_, Step::Txn(_)) => 1,
+            (_, Step::Put { .. } | Step::Get { .. }) => 2,
+        };
+        (0..=2).flat_map(move |pass| steps.iter().filter(move |step| pass_of(step) == pass))
+    }
+
     fn applies_to(self, put: &Step) -> bool {
         let is_partial =
             matches!(put, Step::Put { value: None, .. } | Step::Put { lease: SetLease::Keep, .. });

@@ -168,7 +168,7 @@ fn a_put_that_keeps_its_lease_does_not_conflict_with_the_other_branch() {
     txn.root.then = vec![put(SetLease::None), delete.clone()];
     txn.root.otherwise = vec![put(SetLease::Keep)];
     assert!(txn.check_structure().is_ok());
-    txn.root.otherwise.push(delete);
+    txn.root.otherwise.insert(0, delete);
     assert!(txn.check_structure().is_err());
 }
 
@@ -187,12 +187,13 @@ fn only_the_conflicts_that_etcd_overlooks_are_valid() {
     };
     for is_nested in [false, true] {
         assert!(is_valid([Step::Delete(all.clone()), put(SetLease::None)], is_nested));
-        assert!(is_valid([put(SetLease::None), Step::Delete(all.clone())], is_nested));
         assert!(!is_valid([Step::Delete(all.clone()), put(SetLease::Keep)], is_nested));
         assert!(!is_valid([Step::Delete(one.clone()), put(SetLease::None)], is_nested));
         assert!(!is_valid([put(SetLease::None), put(SetLease::None)], is_nested));
-        let delete_later = [put(SetLease::None), Step::Delete(one.clone())];
-        assert_eq!(is_valid(delete_later, is_nested), is_nested);
+        for lease in [SetLease::None, SetLease::Keep] {
+            assert!(is_valid([put(lease), Step::Delete(all.clone())], is_nested));
+            assert_eq!(is_valid([put(lease), Step::Delete(one.clone())], is_nested), is_nested);
+        }
     }
 }
 

@@ -222,28 +222,24 @@ func normalizeTies(request any, response doc) {
 // request header, whose size depends on the member and the time.
 const sizeMargin = 64
 
-// avoidUndetectedDuplicates empties the deletes that cover a put with ignore_value or ignore_lease
-// unnoticed by etcd: deletes to the end of the key space, and deletes in a nested transaction that
-// follows the nested transaction of the put. etcd can then panic on all members. kvctl rejects them
-// like any other duplicate key.
+// avoidUndetectedDuplicates empties the deletes to the end of the key space that cover a later put
+// with ignore_value or ignore_lease. etcd overlooks that conflict, and can then panic on all
+// members. kvctl rejects it like any other duplicate key.
 func avoidUndetectedDuplicates(request *pb.TxnRequest) {
 	for _, branch := range [][]*pb.RequestOp{request.GetSuccess(), request.GetFailure()} {
 		for i, first := range branch {
 			avoidUndetectedDuplicates(first.GetRequestTxn())
-			for j, second := range branch {
-				if i != j {
-					siblings := i < j && first.GetRequestTxn() != nil && second.GetRequestTxn() != nil
-					separate(flatten(first), flatten(second), siblings)
-				}
+			for _, later := range branch[i+1:] {
+				separate(flatten(later), flatten(first))
 			}
 		}
 	}
 }
 
-func separate(puts, deletes []*pb.RequestOp, siblings bool) {
+func separate(puts, deletes []*pb.RequestOp) {
 	for _, operation := range deletes {
 		span := operation.GetRequestDeleteRange()
-		if span == nil || !siblings && !bytes.Equal(span.RangeEnd, []byte{0}) {
+		if span == nil || !bytes.Equal(span.RangeEnd, []byte{0}) {
 			continue
 		}
 		if slices.ContainsFunc(puts, func(put *pb.RequestOp) bool {
