@@ -173,6 +173,25 @@ fn a_put_that_keeps_its_lease_does_not_conflict_with_the_other_branch() {
 }
 
 #[test]
+fn a_put_can_keep_its_value_before_a_delete_but_not_after_it() {
+    let mut log = at_level_4();
+    log.set("k", "kept");
+    let all = Keys::Range("0".into(), None);
+    let put = Step::Put { key: "k".into(), value: None, lease: SetLease::None };
+    let mut txn = NestedTxn::default();
+    txn.root.then = vec![Step::Delete(all.clone()), put];
+    assert!(!log.finishes(&split(txn.clone(), 1, PART_BYTES).1));
+    txn.root.then.reverse();
+    assert!(log.finishes(&split(txn, 2, PART_BYTES).1));
+    log.reload();
+    let (view, from) = (log.store.view(), HistoryPosition::start_of(Revision(3)));
+    let changes = view.changes(&all, Some(from), PageBudget::default()).unwrap().changes;
+    let changes = changes.iter().map(|(it, _)| (it.state.version, it.value.to_vec()));
+    assert_eq!(Vec::from_iter(changes), [(2, b"kept".to_vec()), (0, Vec::new())]);
+    assert_eq!(log.value("k"), None);
+}
+
+#[test]
 fn only_the_conflicts_that_etcd_overlooks_are_valid() {
     let put = |lease| Step::Put { key: "1".into(), value: Some("v".into()), lease };
     let (all, one) = (Keys::Range("0".into(), None), Keys::Key("1".into()));
