@@ -159,7 +159,8 @@ fn periodic_progress_goes_only_to_watches_that_want_it_and_have_started() {
 #[test]
 fn a_restarted_server_without_a_leader_lets_clients_resume_their_watches() {
     let mut cluster = started(3, "[raft]\nsnapshot_every = '1MiB'");
-    for _ in 0..8 {
+    // Compression shrinks each entry to a quarter. Together they must still exceed the interval.
+    for _ in 0..10 {
         cluster.kvctl_with_input(&["set", "a", "-"], &vec![b'x'; 500_000]).expect_code(0);
     }
     cluster.server("s1").events().wait_for_event("snapshot", LIMIT);
