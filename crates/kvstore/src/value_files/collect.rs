@@ -96,10 +96,11 @@ impl ValueFiles {
             needed = survey(values());
         }
         self.update_files(|files| {
-            // A new file may have only values that are newer than the checkpoint.
+            // A new file may have values that are newer than the checkpoint, even if it was a
+            // victim. It must still be scrubbed, and replaced if it is damaged.
             files.retain(|file| {
                 let is_used = file.is_new.swap(false, Relaxed) && file.live_bytes.load(Relaxed) > 0;
-                is_used && !needed.contains_key(&file.id()) && !victims.contains(&file.id())
+                is_used && !needed.contains_key(&file.id())
             });
             for Survivors { file, .. } in needed.values() {
                 file.is_new.store(false, Relaxed);

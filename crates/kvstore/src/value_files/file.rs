@@ -42,7 +42,7 @@ pub(super) struct ValueFile {
     dictionary: OnceLock<DDict<'static>>,
     /// The size of the values that a record of any view still has here.
     pub(super) live_bytes: AtomicU64,
-    /// No checkpoint has examined it yet.
+    /// No checkpoint has examined it since it was last written.
     pub(super) is_new: AtomicBool,
 }
 

@@ -142,14 +142,20 @@ impl ValueFiles {
     pub(super) fn write(&self, content: &Content, batch: &Batch) -> io::Result<u64> {
         let attachment = self.attachments.add(&content.bytes)?;
         let mut file = Arc::new(ValueFile::new(attachment, content.header_bytes));
-        // Equal content is the same attachment, whose live bytes must be counted in one place.
-        self.update_files(|files| match files.iter().find(|it| it.id() == file.id()) {
-            Some(existing) => file = Arc::clone(existing),
-            None => files.push(Arc::clone(&file)),
+        self.update_files(|files| {
+            // Equal content is the same attachment, whose live bytes must be counted in one place.
+            match files.iter().find(|it| it.id() == file.id()) {
+                Some(existing) => file = Arc::clone(existing),
+                None => files.push(Arc::clone(&file)),
+            }
+            file.is_new.store(true, Relaxed);
+            // A concurrent checkpoint must not treat the file as dead before its values arrive.
+            file.live_bytes.fetch_add(1, Relaxed);
         });
         for ((value, _), &(offset, bytes)) in batch.iter().zip(&content.places) {
             value.move_to(Place { file: Arc::clone(&file), offset, bytes });
         }
+        file.live_bytes.fetch_sub(1, Relaxed);
         Ok(content.bytes.len() as u64)
     }
 }

@@ -159,6 +159,7 @@ fn the_cache_keeps_values_that_are_read_while_others_are_written_or_scanned() {
 fn the_collection_bounds_the_garbage_and_older_views_keep_their_values() {
     let files = Directory::new(1000, 0).files();
     let older = fill(&files, 0..60);
+    checkpoint(&files, &older);
     let live = Vec::from_iter(older.iter().step_by(5).cloned());
     let listed = checkpoint(&files, &live);
     let bytes: u64 = listed.iter().map(|file| file.bytes() - 16).sum();
@@ -169,6 +170,41 @@ fn the_collection_bounds_the_garbage_and_older_views_keep_their_values() {
     drop(live);
     assert!(files.wants_checkpoint(0) && !files.wants_checkpoint(10_000));
     assert!(checkpoint(&files, &[]).is_empty() && files.usage().files == 0);
+}
+
+#[test]
+fn a_collected_file_is_still_scrubbed_if_it_has_values_newer_than_the_checkpoint() {
+    let directory = Directory::new(1000, 0);
+    let files = directory.files();
+    let values = fill(&files, 0..10);
+    let path = directory.disk.files().remove(0);
+    let listed = checkpoint(&files, &values[..2]);
+    assert_eq!((listed.len(), files.usage().files), (1, 2));
+
+    directory.disk.corrupt(&path, |bytes| bytes[16] ^= 1);
+    assert!(files.file_after(Some(listed[0].id())).unwrap().verify().is_err());
+    assert!(files.wants_checkpoint(10_000));
+    assert!(checkpoint(&files, &values).iter().all(|file| file.verify().is_ok()));
+    assert!(!files.wants_checkpoint(0));
+}
+
+#[test]
+fn a_file_that_is_written_again_during_a_checkpoint_is_still_scrubbed() {
+    let files = Directory::new(1000, 0).files();
+    checkpoint(&files, &fill(&files, 0..10));
+    let _newer = fill(&files, 0..10);
+    assert!(checkpoint(&files, &[]).is_empty() && files.file_after(None).is_some());
+}
+
+#[test]
+fn a_new_file_that_only_an_older_view_needed_is_released_by_a_second_checkpoint() {
+    let files = Directory::new(1000, 0).files();
+    let mut values = fill(&files, 0..10);
+    checkpoint(&files, &values[..2]);
+    values.truncate(2);
+    assert!(files.wants_checkpoint(0));
+    checkpoint(&files, &values);
+    assert_eq!((files.usage().files, files.wants_checkpoint(0)), (1, false));
 }
 
 #[test]
