@@ -96,7 +96,10 @@ fn what_makes_no_sense_is_refused_at_once() {
 
 #[tokio::test]
 async fn without_a_server_a_client_may_fail_fast() {
-    let nobody = Listener::bind("127.0.0.1:0").unwrap().address();
+    // This socket does not listen, and keeps other tests from getting its port.
+    let socket = tokio::net::TcpSocket::new_v4().unwrap();
+    socket.bind("127.0.0.1:0".parse().unwrap()).unwrap();
+    let nobody = socket.local_addr().unwrap();
     let kv = Client::builder().endpoints([nobody.to_string()]).timeout(LIMIT).fail_fast();
     let kv = kv.build().unwrap();
     let begun = Instant::now();

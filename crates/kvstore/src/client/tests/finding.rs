@@ -4,13 +4,14 @@ use super::*;
 use crate::wire::handshake::{Refused, RefusedReason};
 use crate::wire::response::{Member, MemberKind};
 use std::time::Instant;
-use tokio::net::TcpListener;
+use tokio::net::TcpSocket;
 
-/// An address where nobody listens.
-async fn nowhere(id: &'static str) -> Endpoint {
-    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let address = listener.local_addr().unwrap().to_string();
-    Endpoint { id: Some(id.to_owned()), address }
+/// An address where nobody listens. The socket keeps other tests from getting its port.
+fn nowhere(id: &'static str) -> (Endpoint, TcpSocket) {
+    let socket = TcpSocket::new_v4().unwrap();
+    socket.bind("127.0.0.1:0".parse().unwrap()).unwrap();
+    let address = socket.local_addr().unwrap().to_string();
+    (Endpoint { id: Some(id.to_owned()), address }, socket)
 }
 
 #[tokio::test]
@@ -103,7 +104,8 @@ async fn a_client_tied_to_a_follower_is_told_who_leads() {
 #[tokio::test]
 async fn a_server_that_is_down_is_passed_over_at_once() {
     let s2 = Fake::start("s2").await;
-    let endpoints = vec![nowhere("s1").await, s2.endpoint()];
+    let (gone, _socket) = nowhere("s1");
+    let endpoints = vec![gone, s2.endpoint()];
     let client = Client::new(ClientOptions { endpoints, ..options(&[], PATIENCE) }).unwrap();
     let script = async {
         let mut peer = s2.accept().await;
@@ -131,7 +133,7 @@ async fn a_server_that_does_not_answer_the_handshake_is_passed_over() {
 #[tokio::test]
 async fn a_hint_at_a_server_that_is_gone_does_not_lead_into_a_loop() {
     let s2 = Fake::start("s2").await;
-    let gone = nowhere("s1").await;
+    let (gone, _socket) = nowhere("s1");
     let endpoints = vec![gone.clone(), s2.endpoint()];
     let client = Client::new(ClientOptions { endpoints, ..options(&[], PATIENCE) }).unwrap();
     let script = async {
@@ -152,7 +154,7 @@ async fn a_hint_at_a_server_that_is_gone_does_not_lead_into_a_loop() {
 #[tokio::test]
 async fn a_server_that_insists_on_one_that_is_gone_is_not_flooded() {
     let s2 = Fake::start("s2").await;
-    let gone = nowhere("s1").await;
+    let (gone, _socket) = nowhere("s1");
     let endpoints = vec![gone.clone(), s2.endpoint()];
     let client = Client::new(ClientOptions { endpoints, ..options(&[], SHORT) }).unwrap();
     let asked = std::cell::Cell::new(0);
@@ -175,11 +177,9 @@ async fn a_server_that_insists_on_one_that_is_gone_is_not_flooded() {
 
 #[tokio::test]
 async fn nobody_to_be_reached_means_that_nothing_was_sent() {
-    let options = ClientOptions {
-        endpoints: vec![nowhere("s1").await, nowhere("s2").await],
-        timeout: SHORT,
-        ..ClientOptions::default()
-    };
+    let [(s1, _first_socket), (s2, _second_socket)] = ["s1", "s2"].map(nowhere);
+    let options =
+        ClientOptions { endpoints: vec![s1, s2], timeout: SHORT, ..ClientOptions::default() };
     let addresses: Vec<String> = options.endpoints.iter().map(|it| it.address.clone()).collect();
     let error = Client::new(options).unwrap().set("a", "1").await.unwrap_err();
     assert!(matches!(error, ClientError::Unreachable { .. }));
@@ -300,7 +300,7 @@ async fn a_cluster_of_the_same_name_that_took_the_place_of_the_old_one_is_not_us
 #[tokio::test]
 async fn every_server_tells_how_it_is_or_why_not() {
     let s1 = Fake::start("s1").await;
-    let gone = nowhere("s2").await;
+    let (gone, _socket) = nowhere("s2");
     let endpoints = vec![s1.endpoint(), gone.clone()];
     let client = Client::new(ClientOptions { endpoints, ..options(&[], PATIENCE) }).unwrap();
     let script = async {
