@@ -2,7 +2,8 @@
 //!
 //! It is the first step of a checkpoint, because only a checkpoint that no longer lists a file
 //! allows its removal. It moves only the values of that checkpoint. A value that only an older view
-//! has stays where it is, and keeps its file on the disk until the view ends.
+//! has stays where it is, and keeps its file on the disk until the view ends. A file that was
+//! written since the previous checkpoint then also waits for the next one.
 
 use std::collections::BTreeMap;
 use std::io;

@@ -71,7 +71,7 @@ pub struct ValueFiles {
     flushing: Mutex<()>,
     /// The cached values, in the order in which they are considered for eviction.
     cached: Mutex<VecDeque<Weak<StoredValue>>>,
-    /// The files of the last checkpoint, and those that were written since.
+    /// The files of the last checkpoint, and those that may have newer values.
     files: Mutex<Vec<Arc<ValueFile>>>,
     /// The values whose last read has failed.
     unreadable: Mutex<Vec<Weak<StoredValue>>>,

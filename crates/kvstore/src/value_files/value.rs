@@ -135,7 +135,10 @@ impl StoredValue {
             return false;
         }
         let (piece, ()) = self.new_piece(|place| place.copy_from_slice(value));
-        self.update(|state| *state = State { piece: Some(piece), ..State::default() });
+        self.update(|state| {
+            state.set_place(None);
+            *state = State { piece: Some(piece), ..State::default() };
+        });
         locked(&self.files.incoming).push(Arc::downgrade(self));
         self.files.counters.repairs.fetch_add(1, Relaxed);
         true
@@ -157,7 +160,10 @@ impl StoredValue {
 
     /// Records where a durable file has the value.
     pub(super) fn move_to(&self, place: Place) {
-        self.update(|state| (state.place, state.is_unreadable) = (Some(place), false));
+        self.update(|state| {
+            state.set_place(Some(place));
+            state.is_unreadable = false;
+        });
     }
 
     /// Keeps a piece that was read. Returns false if it has one already.
@@ -213,7 +219,7 @@ impl StoredValue {
 }
 
 impl State {
-    /// Adds its sizes to the counters, or subtracts them if `sign` negates.
+    /// Adds its memory to the counters, or subtracts it if `sign` negates.
     fn count(&self, files: &ValueFiles, sign: fn(u64) -> u64) {
         if let Some(piece) = &self.piece {
             let counter = match self.place {
@@ -222,15 +228,24 @@ impl State {
             };
             counter.fetch_add(sign(piece.len() as u64), Relaxed);
         }
-        if let Some(place) = &self.place {
-            place.file.live_bytes.fetch_add(sign(place.bytes.into()), Relaxed);
+    }
+
+    /// Adds before it subtracts, so that a concurrent checkpoint never sees a used file as dead.
+    fn set_place(&mut self, place: Option<Place>) {
+        if let Some(new) = &place {
+            new.file.live_bytes.fetch_add(new.bytes.into(), Relaxed);
+        }
+        if let Some(old) = std::mem::replace(&mut self.place, place) {
+            old.file.live_bytes.fetch_sub(old.bytes.into(), Relaxed);
         }
     }
 }
 
 impl Drop for StoredValue {
     fn drop(&mut self) {
-        locked(&self.state).count(&self.files, u64::wrapping_neg);
+        let mut state = locked(&self.state);
+        state.count(&self.files, u64::wrapping_neg);
+        state.set_place(None);
     }
 }
 

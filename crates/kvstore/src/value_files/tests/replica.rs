@@ -247,6 +247,28 @@ fn deletes_free_a_disk_that_is_full_to_the_last_byte() {
 }
 
 #[test]
+fn a_full_disk_is_freed_after_a_view_has_kept_the_newest_files() {
+    // The number of keys determines which files were written since the last checkpoint.
+    for keys in (60..120).step_by(6) {
+        let disk = SimDisk::new();
+        let mut server = filled(&disk, keys);
+        let view = server.store().view();
+        for key in (0..keys).filter(|key| key % 4 != 0) {
+            server.write(Operation::Delete { key: &[key], condition: Condition::None }).unwrap();
+            server.acknowledged.remove(&key);
+        }
+        server.compact().unwrap();
+        disk.set_room(Some(disk.used()));
+        server.pass(500).unwrap();
+        drop(view);
+        server.pass(2000).unwrap();
+        let bytes = value_file_bytes(&disk);
+        assert!(bytes < 420 * usize::from(keys), "{bytes} bytes for {keys} keys");
+        server.restart(&disk);
+    }
+}
+
+#[test]
 fn a_collection_without_free_space_writes_into_the_reserve() {
     let disk = SimDisk::new();
     let mut server = filled(&disk, 240);
