@@ -59,13 +59,16 @@ impl Wal {
     /// no other, and when the log is poisoned. Begin with zero.
     ///
     /// A segment whose seal a flush is about to write is not full yet: what is missing there would
-    /// look like damage.
+    /// look like damage. A segment whose entries were all dropped before it was sealed is skipped:
+    /// its entries are never read again, and the next drop removes it.
     pub fn scrub(&self, after: u64) -> Option<Scrub> {
         if self.poison.is_some() {
             return None;
         }
         let written_to = self.in_flight.as_ref().map(|in_flight| in_flight.first_sequence);
         let before = written_to.unwrap_or(self.active.sequence);
+        let first_needed = self.segments.first_needed(self.committed_start)?;
+        let after = after.max(first_needed.saturating_sub(1));
         let segment = self.segments.next_between(after, before)?;
         Some(Scrub { disk: Arc::clone(&self.disk), source: segment.source(), end: segment.end })
     }

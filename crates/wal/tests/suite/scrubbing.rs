@@ -55,6 +55,25 @@ fn a_scrub_leaves_a_segment_alone_whose_seal_is_on_its_way() {
 }
 
 #[test]
+fn a_scrub_skips_a_segment_whose_entries_were_dropped_before_it_was_sealed() {
+    let mut wal = Wal::create(SimDisk::new().disk(), options(4096)).unwrap();
+    let append = |wal: &mut Wal| {
+        let entries = vec![Entry::new(wal.last().index + 1, 1, 0, vec![b'x'; 900])];
+        let _ = wal.stage(Append { entries, ..Append::default() }).unwrap();
+        let _ = wal.commit().unwrap();
+    };
+    while wal.segment_count() == 1 {
+        assert!(wal.last().index < 5, "the second segment must begin with an entry");
+        let _ = wal.drop_prefix(wal.last().index).unwrap();
+        let _ = wal.commit().unwrap();
+        append(&mut wal);
+    }
+    assert!(wal.scrub(0).is_none());
+    (0..4).for_each(|_| append(&mut wal));
+    assert_eq!(wal.scrub(0).unwrap().sequence(), 2);
+}
+
+#[test]
 fn a_scrub_reports_a_rotten_structure_and_forgets_what_was_dropped_meanwhile() {
     let sample = Sample::new();
     let (mut wal, _) = sample.open(&sample.medium, OpenChecks::default()).unwrap();
