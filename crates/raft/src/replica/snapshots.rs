@@ -277,8 +277,11 @@ impl<M: StateMachine> Replica<M> {
             }
             JobResult::AttachmentChecked { snapshot, file, result } => {
                 self.snapshots.checking.remove(&file);
-                if let Err(error @ SnapshotError::Damaged { .. }) = &result {
+                if let Err(error @ SnapshotError::Damaged { .. }) = &result
+                    && self.node.needed_snapshots().contains(&snapshot)
+                {
                     self.on_damaged(snapshot, error);
+                    self.node.on_attachment_damaged();
                 }
             }
             JobResult::AttachmentChunkRead(to, file, offset, bytes) => {

@@ -30,6 +30,7 @@
 //! land 1 [2->1]               s1's snapshot is finished as messages come, all in one turn of it
 //! fetch 3                     s3 has fetched the snapshot that its leader offers
 //! damage 3                    nothing can be read of s3's snapshots any more
+//! attachment 1                s1 finds that an attachment of its snapshot is damaged
 //! log 1 / status [1] / flight
 //! trace on / trace off        show every message that is delivered
 //! limit window=64 ...         settings for the cluster that comes next
@@ -123,6 +124,9 @@ impl Cluster {
             "snapshots" => self.hold_snapshots(arguments)?,
             "land" => self.land(arguments, output)?,
             "fetch" => self.fetch_snapshot(server_id(arguments.first())?, output)?,
+            "attachment" => {
+                self.server(server_id(arguments.first())?)?.node()?.on_attachment_damaged()
+            }
             "damage" => self.damage_snapshots(server_id(arguments.first())?)?,
             "crash" => self.server(server_id(arguments.first())?)?.crash(),
             "restart" => self.server(server_id(arguments.first())?)?.restart(),

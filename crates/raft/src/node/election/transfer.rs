@@ -72,6 +72,8 @@ enum Reason {
     Removal,
     /// The leader has no disk space.
     NoSpace,
+    /// The leader has committed nothing in its term, and cannot send its snapshot.
+    DamagedAttachment,
 }
 
 impl Transfer {
@@ -205,6 +207,19 @@ impl Node {
         }
     }
 
+    /// An attachment of an offered snapshot is damaged. A leader that has committed nothing in its
+    /// term transfers leadership: the others may have applied more and discarded the content that
+    /// it needs for a repair, and its quorum may depend on the follower that needs the snapshot.
+    #[doc(hidden)]
+    pub fn on_attachment_damaged(&mut self) {
+        if self.log.term(self.commit) != Some(self.hard_state.term)
+            && self.check_may_transfer().is_ok()
+            && let Some(target) = self.best_successor()
+        {
+            self.begin_transfer(target, Reason::DamagedAttachment);
+        }
+    }
+
     fn begin_transfer(&mut self, target: Member, reason: Reason) {
         let Role::Leader(leader) = &mut self.role else { return };
         if leader.unresponsive.contains(&target) {
@@ -280,6 +295,8 @@ impl Node {
         let Role::Leader(leader) = &mut self.role else { return };
         let Some(transfer) = &mut leader.transfer else { return };
         let committed = match transfer.reason {
+            // This leader may never be able to commit, so its proposals may end as unknown.
+            Reason::DamagedAttachment => Index(0),
             Reason::Requested | Reason::RequestedAny | Reason::NoSpace => last.index,
             Reason::Removal => self.membership.index().previous(),
         };
