@@ -467,7 +467,9 @@ impl World {
         let Some(process) = &mut self.servers[server].process else { return Ok(()) };
         let completions = process.driver.take_completions();
         let events = process.driver.take_events();
-        drop(process.driver.take_snapshot_events());
+        for event in process.driver.take_snapshot_events() {
+            self.trace.tell(now, || format!("s{} snapshot: {event:?}", server + 1));
+        }
         let mut begun = Vec::new();
         while let Some(job) = process.driver.take_job() {
             process.jobs_begun += 1;
