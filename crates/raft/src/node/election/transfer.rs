@@ -212,8 +212,7 @@ impl Node {
     /// it needs for a repair, and its quorum may depend on the follower that needs the snapshot.
     #[doc(hidden)]
     pub fn on_attachment_damaged(&mut self) {
-        if self.log.term(self.commit) != Some(self.hard_state.term)
-            && self.check_may_transfer().is_ok()
+        if self.check_may_transfer().is_ok_and(|leader| self.commit < leader.term_start)
             && let Some(target) = self.best_successor()
         {
             self.begin_transfer(target, Reason::DamagedAttachment);
@@ -296,7 +295,8 @@ impl Node {
         let Some(transfer) = &mut leader.transfer else { return };
         let committed = match transfer.reason {
             // This leader may never be able to commit, so its proposals may end as unknown.
-            Reason::DamagedAttachment => Index(0),
+            Reason::DamagedAttachment if self.commit < leader.term_start => Index(0),
+            Reason::DamagedAttachment => last.index,
             Reason::Requested | Reason::RequestedAny | Reason::NoSpace => last.index,
             Reason::Removal => self.membership.index().previous(),
         };
