@@ -197,6 +197,24 @@ fn a_file_that_is_written_again_during_a_checkpoint_is_still_scrubbed() {
 }
 
 #[test]
+fn a_new_file_is_still_scrubbed_if_its_value_is_evicted_during_a_checkpoint() {
+    for _ in 0..200 {
+        let files = Directory::new(1000, 0).files();
+        let value = fill(&files, 0..1).remove(0);
+        let start = std::sync::Barrier::new(2);
+        std::thread::scope(|scope| {
+            scope.spawn(|| {
+                start.wait();
+                (0..2000).for_each(|_| _ = value.evict());
+            });
+            start.wait();
+            checkpoint(&files, &[]);
+        });
+        assert!(files.file_after(None).is_some());
+    }
+}
+
+#[test]
 fn a_new_file_that_only_an_older_view_needed_is_released_by_a_second_checkpoint() {
     let files = Directory::new(1000, 0).files();
     let mut values = fill(&files, 0..10);

@@ -1,5 +1,7 @@
 //! A single replica whose values are in files: power failures, full disks, damage and upgrades.
 
+mod cluster;
+
 use std::collections::BTreeMap;
 use std::error::Error;
 use std::sync::Arc;
@@ -45,8 +47,8 @@ fn log_options() -> LogOptions {
     }
 }
 
-fn open(disk: &SimDisk) -> Outcome<DataDir> {
-    Ok(DataDir::open(disk.disk(), NodeId::new("s1")?, "demo", || Incarnation(1))?)
+fn open(disk: &SimDisk, id: &str) -> Outcome<DataDir> {
+    Ok(DataDir::open(disk.disk(), NodeId::new(id)?, "demo", || Incarnation(1))?)
 }
 
 fn value(seed: u64) -> Vec<u8> {
@@ -62,7 +64,7 @@ struct Server {
 
 impl Server {
     fn create(disk: &SimDisk, level: FeatureLevel) -> Server {
-        let mut data_dir = open(disk).unwrap();
+        let mut data_dir = open(disk, "s1").unwrap();
         let voter = Voter { member: data_dir.identity().member, address: "h:1".into() };
         let configuration = Configuration::new(vec![voter]).unwrap();
         let cluster = InitialCluster { name: "demo".into(), configuration };
@@ -74,7 +76,11 @@ impl Server {
     }
 
     fn start(disk: &SimDisk) -> Outcome<Server> {
-        let data_dir = open(disk)?;
+        Server::start_as(disk, "s1")
+    }
+
+    fn start_as(disk: &SimDisk, id: &str) -> Outcome<Server> {
+        let data_dir = open(disk, id)?;
         let defaults = ValueOptions::default();
         let values = ValueOptions {
             file_bytes: FILE_BYTES,
@@ -105,13 +111,19 @@ impl Server {
     fn pass(&mut self, ticks: u32) -> Outcome {
         for _ in 0..ticks {
             self.replica.tick();
-            // The observations keep views, and with them compacted values.
-            drop(self.replica.machine_mut().map(Machine::take_observations));
-            while self.replica.run_once(&mut Nowhere)? {}
-            while let Some(job) = self.replica.take_job() {
-                self.replica.finish_job(job.run(), Duration::ZERO);
-                while self.replica.run_once(&mut Nowhere)? {}
-            }
+            self.run(&mut Nowhere)?;
+        }
+        Ok(())
+    }
+
+    /// Runs the replica and its jobs until it is idle.
+    fn run(&mut self, transport: &mut dyn Transport) -> Outcome {
+        // The observations keep views, and with them compacted values.
+        drop(self.replica.machine_mut().map(Machine::take_observations));
+        while self.replica.run_once(transport)? {}
+        while let Some(job) = self.replica.take_job() {
+            self.replica.finish_job(job.run(), Duration::ZERO);
+            while self.replica.run_once(transport)? {}
         }
         Ok(())
     }
@@ -339,7 +351,8 @@ fn dead_values_leave_nothing_in_memory_below_the_feature_level() {
 fn a_plain_store_that_opens_a_checkpoint_has_its_values_inline() {
     let disk = SimDisk::new();
     drop(filled(&disk, 100));
-    let loaded = open(&disk).unwrap().load(&log_options(), || Store::new(StoreLimits::default()));
+    let loaded =
+        open(&disk, "s1").unwrap().load(&log_options(), || Store::new(StoreLimits::default()));
     assert_eq!(loaded.unwrap().machine.unwrap().get(&[1]).unwrap().value, value(1));
 }
 
