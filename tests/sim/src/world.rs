@@ -523,6 +523,16 @@ impl World {
             self.follow_peers(server);
             self.tell_joiners(server)?;
         }
+        self.plan_jobs(server, life, begun)?;
+        if flush {
+            let micros = self.servers[server].write_micros();
+            self.plan_in(micros, Happening::Flush { server, life });
+        }
+        self.complete(server, &events, completions)
+    }
+
+    /// Schedules the completion of the jobs that a server has begun.
+    fn plan_jobs(&mut self, server: usize, life: u64, begun: Vec<u64>) -> Result<(), Broken> {
         for job in begun {
             let mut micros = self.rng.disk(server).between(1, self.plan.disk.job_max);
             if self.dawdles(server)? {
@@ -530,11 +540,7 @@ impl World {
             }
             self.plan_in(micros, Happening::Job { server, life, job });
         }
-        if flush {
-            let micros = self.servers[server].write_micros();
-            self.plan_in(micros, Happening::Flush { server, life });
-        }
-        self.complete(server, &events, completions)
+        Ok(())
     }
 
     fn on_snapshot_installed(&mut self, server: usize) {
