@@ -365,7 +365,10 @@ impl World {
     /// Entries that the server furthest behind has not applied.
     fn lacking(&self, servers: &[usize]) -> u64 {
         let nodes = || servers.iter().filter_map(|server| self.servers[*server].node());
-        let last = nodes().map(|node| node.last().index.0).max().unwrap_or(0);
+        // If all servers are down, they may have to replay the whole log.
+        let Some(last) = nodes().map(|node| node.last().index.0).max() else {
+            return self.checks.committed().0;
+        };
         last - nodes().map(|node| node.applied().0).min().unwrap_or(last)
     }
 
