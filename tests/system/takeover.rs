@@ -15,7 +15,9 @@ use prost::Message;
 use rustix::process::Signal;
 use serde_json::{Value, json};
 use tempfile::TempDir;
-use verify::cluster::{Background, Run, eventually, free_addresses, run, shell_command};
+use verify::cluster::{
+    Background, Run, clean_command, eventually, free_addresses, run, shell_command,
+};
 use verify::http::{Gateway, base64};
 use verify::mount::{Mount, cannot_mount};
 use verify::trials::{Trial, missing, trial};
@@ -28,6 +30,7 @@ pub(crate) fn trials() -> Vec<Trial> {
     let missing = missing(&["etcd"]);
     let etcd = missing.as_deref();
     let no_etcdctl = verify::trials::missing(&["etcd", "etcdctl"]);
+    let no_v2_api = etcd.or_else(|| (!has_v2_api()).then_some("needs etcd 3.4 or 3.5"));
     vec![
         trial("takeover::a_rollout_keeps_the_history_and_the_ids", etcd, rollout),
         trial("takeover::damage_is_refused_and_etcd_still_starts", etcd, damage),
@@ -39,8 +42,14 @@ pub(crate) fn trials() -> Vec<Trial> {
         trial("takeover::a_snapshot_that_was_not_installed_is_used", etcd, received_snapshot),
         trial("takeover::a_learner_stays_a_learner", etcd, learner),
         trial("takeover::history_beyond_the_quota_causes_a_warning", etcd, long_history),
+        trial("takeover::v2_keys_are_refused_until_they_are_deleted", no_v2_api, v2_keys),
         trial("takeover::different_restores_are_not_mixed", no_etcdctl.as_deref(), restores),
     ]
+}
+
+fn has_v2_api() -> bool {
+    let version = run(clean_command("etcd"), &["--version"], b"").stdout;
+    ["3.4.", "3.5."].iter().any(|it| version.contains(&format!("etcd Version: {it}")))
 }
 
 /// The directories and addresses of a cluster whose members are called `m0`, `m1` and so on.
@@ -301,6 +310,53 @@ fn damage() {
     let segment = fs::read(site.segment()).unwrap();
     refuses(&site.segment(), &|it| append_unknown_entry(&segment, it), "cannot be replayed");
     let _etcd = site.start_etcd();
+    site.expect(0, &Value::Null, "value");
+}
+
+/// The database never has v2 keys. They are in the log, or in a snapshot file.
+fn v2_keys() {
+    let mut site = Site::new(1);
+    site.extra[0] = "--enable-v2".to_owned();
+    let gateway = Gateway { address: site.addresses[0][1] };
+    let v2 = |method: &str, path: &str| {
+        let (status, body) = gateway.send(method, &format!("/v2/keys{path}"), "", "").finish();
+        assert!(matches!(status, 200 | 201), "{method} {path}: {body}");
+    };
+    let expect_refusal = |keys: &str| {
+        let text = format!("keys of the v2 API, which kvctl does not serve: {keys};");
+        site.run("kvctl etcd --check", 0).expect_text(1, &text);
+        site.run("kvctl etcd", 0).expect_text(1, &text).expect_text(1, UNCHANGED);
+    };
+    let start_etcd = |program: &str| {
+        let etcd = site.start(program, 0);
+        etcd.wait_for_text("ready to serve client requests");
+        etcd
+    };
+    let mut etcd = start_etcd("etcd");
+    v2("PUT", "/app/a?value=1");
+    v2("POST", "/queue?value=1");
+    site.put(0, "value");
+    site.run("kvctl etcd --check", 0).expect_text(1, "/app, /queue");
+    end(&mut etcd, Signal::TERM);
+    expect_refusal("/app, /queue");
+
+    etcd = start_etcd("etcd --snapshot-count 1");
+    etcd.wait_for_text("saved snapshot");
+    end(&mut etcd, Signal::TERM);
+    etcd = start_etcd("etcd");
+    v2("DELETE", "/queue?recursive=true");
+    site.put(0, "value");
+    end(&mut etcd, Signal::TERM);
+    expect_refusal("/app");
+
+    // No write of the v3 API follows these, so the database does not cover them.
+    etcd = start_etcd("etcd");
+    v2("PUT", "/late?value=1");
+    v2("DELETE", "/late?prevValue=1");
+    v2("DELETE", "/app/a");
+    end(&mut etcd, Signal::KILL);
+    site.run("kvctl etcd --check", 0).expect_code(0);
+    let _kvctl = site.start("kvctl etcd", 0);
     site.expect(0, &Value::Null, "value");
 }
 

@@ -1,7 +1,7 @@
 //! Continues etcd's cluster from its data directories, when only the program has been replaced.
 //!
-//! 1. `survey` reads this member's files (`source`, `wal`, `members`), converts them in memory, and
-//!    finds every reason to refuse. Nothing has changed yet.
+//! 1. `survey` reads this member's files (`source`, `wal`, `members`, `v2_keys`), converts them
+//!    in memory, and finds every reason to refuse. Nothing has changed yet.
 //! 2. `waiting` contacts the other members (`peers`), and meanwhile serves this member's ports
 //!    (`listeners`). The operator can still put etcd back.
 //! 3. Once a majority runs kvctl, it agrees on one member's state (`voter`, `candidate`), by the
@@ -24,6 +24,7 @@ mod source;
 mod survey;
 #[cfg(test)]
 mod tests;
+mod v2_keys;
 mod voter;
 mod waiting;
 mod wal;

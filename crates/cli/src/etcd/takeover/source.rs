@@ -5,7 +5,7 @@ use std::io::{self, BufReader};
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
-use kvhttp::replay::{Logged, ReplayError, Request, Rules};
+use kvhttp::replay::{Logged, ReplayError, Request, Rules, V2Request};
 use kvstore::store::{Conversion, ConversionError, Ttl};
 use prost::Message;
 use raft::takeover::Quorums;
@@ -13,6 +13,7 @@ use raft::takeover::Quorums;
 use super::directory::Directory;
 use super::live::LiveBuckets;
 use super::members::{CONF_CHANGE, Membership};
+use super::v2_keys::V2Keys;
 use super::wal::{self, ConfState, Log};
 use crate::exit::Exit;
 use crate::failure::Failure;
@@ -84,7 +85,8 @@ impl Source {
             "an alarm is active; remove its cause, and run `etcdctl alarm disarm`".to_owned()
         }));
         problems.extend(contents.version.as_deref().and_then(version_problem));
-        let at_snapshot = read_snapshot_file(directory, &log, &mut problems)?;
+        let (at_snapshot, v2_store) = read_snapshot_file(directory, &log)?;
+        problems.extend(v2_problem(v2_store, &log, contents.version.as_deref()));
         let members = Membership::new(at_snapshot, &contents.members, applied, log.state.commit);
         let quorums = Quorums(Vec::new());
         let mut source = Source {
@@ -179,6 +181,19 @@ fn replay_problem(index: u64, error: &dyn std::fmt::Display) -> String {
     format!("entry {index} of etcd's log cannot be replayed, because {error}; {DRAIN}")
 }
 
+/// The database has no v2 keys. They exist only in the last snapshot and in the log after it.
+fn v2_problem(v2_store: V2Store, log: &Log, version: Option<&str>) -> Option<String> {
+    let mut keys = match v2_store.and_then(|json| V2Keys::from_json(&json)) {
+        Ok(keys) => keys,
+        // From 3.6 on, etcd does not start with v2 keys.
+        Err(_) if version.and_then(contents::version_numbers) >= Some((3, 6)) => return None,
+        Err(why) => return Some(V2Keys::unknown(&why)),
+    };
+    let requests = log.entries.iter().filter(|entry| entry.kind == wal::NORMAL);
+    requests.filter_map(|entry| V2Request::key_write(&entry.data)).for_each(|it| keys.apply(&it));
+    keys.problem(jiff::Timestamp::now().as_nanosecond())
+}
+
 fn version_problem(version: &str) -> Option<String> {
     let is_old = contents::version_numbers(version).is_some_and(|it| (3, 0) < it && it < (3, 4));
     (is_old || !contents::is_known_version(version))
@@ -211,7 +226,7 @@ fn read_log(directory: &Directory, applied: u64) -> Result<Log, Failure> {
     // A running etcd purges old segments, so all are opened before any is read.
     let open = |path: &PathBuf| File::open(path).map_err(|error| damaged(path, &error));
     let files = segments.iter().map(open).collect::<Result<Vec<_>, _>>()?;
-    let mut reader = wal::Reader::new(applied);
+    let mut reader = wal::Reader::new(applied).keeping(|data| V2Request::key_write(data).is_some());
     for (file, path) in files.into_iter().zip(&segments) {
         let input = BufReader::with_capacity(1 << 20, file);
         let read = reader.read_segment(input, Some(path) == segments.last());
@@ -245,12 +260,12 @@ struct SnapshotMetadata {
     members: Option<ConfState>,
 }
 
-/// Returns the members at the last snapshot. Its file is needed only for etcd 3.4.
-fn read_snapshot_file(
-    directory: &Directory,
-    log: &Log,
-    problems: &mut Vec<String>,
-) -> Result<ConfState, Failure> {
+/// The JSON of the v2 store, which is empty before the first snapshot, or why it is unavailable.
+type V2Store = Result<Bytes, String>;
+
+/// Returns the members and the v2 store at the last snapshot. Only etcd 3.4 needs the file for the
+/// members.
+fn read_snapshot_file(directory: &Directory, log: &Log) -> Result<(ConfState, V2Store), Failure> {
     let wal::Snapshot { index, term, members } = log.snapshot.clone();
     let path = directory.snap().join(format!("{term:016x}-{index:016x}.snap"));
     let decode = |bytes: Vec<u8>| {
@@ -262,18 +277,12 @@ fn read_snapshot_file(
     };
     let file = match fs::read(&path).and_then(decode) {
         Ok(file) => file,
-        Err(_) if index == 0 || members.is_some() => return Ok(members.unwrap_or_default()),
-        Err(error) => return Err(damaged(&path, &error)),
+        Err(_) if index == 0 => return Ok((members.unwrap_or_default(), Ok(Bytes::new()))),
+        Err(error) => {
+            let members = members.ok_or_else(|| damaged(&path, &error))?;
+            return Ok((members, Err(format!("{} cannot be read: {error}", path.display()))));
+        }
     };
-    let v2_store: serde_json::Value = serde_json::from_slice(&file.v2_store).unwrap_or_default();
-    let v2_keys = v2_store.pointer("/Root/Children/1/Children").and_then(|it| it.as_object());
-    if v2_keys.is_some_and(|keys| !keys.is_empty()) {
-        problems.push(
-            "etcd has keys of the v2 API, which kvctl does not serve; delete them, and let etcd \
-             take a snapshot"
-                .to_owned(),
-        );
-    }
     let members = members.or(file.metadata.and_then(|metadata| metadata.members));
-    members.ok_or_else(|| damaged(&path, &"it lists no members"))
+    Ok((members.ok_or_else(|| damaged(&path, &"it lists no members"))?, Ok(file.v2_store)))
 }

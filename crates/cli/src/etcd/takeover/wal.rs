@@ -111,7 +111,8 @@ pub(crate) struct Log {
     pub(crate) state: HardState,
     /// The last snapshot that is known to be committed. A new log has one at index 0.
     pub(crate) snapshot: Snapshot,
-    /// All entries after it. Requests that the database has applied have no data.
+    /// All entries after it. Requests that the database has applied have no data, unless the
+    /// reader was told to [keep](Reader::keeping) it.
     pub(crate) entries: Vec<EtcdEntry>,
 }
 
@@ -135,6 +136,7 @@ impl Log {
 #[derive(Debug, Default)]
 pub(crate) struct Reader {
     applied: u64,
+    keeps: Option<fn(&Bytes) -> bool>,
     /// `None` before the first record.
     checksum: Option<u32>,
     metadata: Option<Metadata>,
@@ -150,6 +152,11 @@ impl Reader {
     /// `applied` is the last entry that the database has applied.
     pub(crate) fn new(applied: u64) -> Reader {
         Reader { applied, ..Reader::default() }
+    }
+
+    /// Keeps the data of the applied requests for which `keeps` returns true.
+    pub(crate) fn keeping(self, keeps: fn(&Bytes) -> bool) -> Reader {
+        Reader { keeps: Some(keeps), ..self }
     }
 
     /// Reads the next segment. The last one may end with a torn write, which etcd has not synced
@@ -240,7 +247,8 @@ impl Reader {
         let first = self.entries.first().map_or(0, |(_, first)| first.index);
         let kept = entry.index.checked_sub(first).filter(|kept| *kept <= self.entries.len() as u64);
         self.entries.truncate(kept.unwrap_or(0) as usize);
-        if entry.kind == NORMAL && entry.index <= self.applied {
+        let is_applied = entry.kind == NORMAL && entry.index <= self.applied;
+        if is_applied && !self.keeps.is_some_and(|keeps| keeps(&entry.data)) {
             entry.data = Bytes::new();
         }
         self.entries.push((self.records, entry));

@@ -100,13 +100,51 @@ pub(super) struct Unread {}
 /// A request of the v2 API. Up to etcd 3.5 it is also a whole entry, and the form in which members
 /// publish their attributes.
 #[derive(Message)]
-pub(super) struct V2Request {
+pub struct V2Request {
+    /// The HTTP method, or `SYNC` or `QGET`.
     #[prost(bytes = "bytes", tag = "2")]
-    pub(super) method: Bytes,
+    pub method: Bytes,
+    /// The path in the v2 store. The keys of clients are below `/1`.
     #[prost(bytes = "bytes", tag = "3")]
-    pub(super) path: Bytes,
+    pub path: Bytes,
+    /// The new value.
     #[prost(bytes = "bytes", tag = "4")]
-    pub(super) value: Bytes,
+    pub value: Bytes,
+    /// Whether it creates or deletes a directory.
+    #[prost(bool, tag = "5")]
+    pub is_directory: bool,
+    /// The value that the key must have, unless this is empty.
+    #[prost(bytes = "bytes", tag = "6")]
+    pub previous_value: Bytes,
+    /// The index of the v2 store at which the key must have been modified, unless this is 0.
+    #[prost(uint64, tag = "7")]
+    pub previous_index: u64,
+    /// Whether the key must exist, or must not exist.
+    #[prost(bool, optional, tag = "8")]
+    pub must_exist: Option<bool>,
+    /// When the key expires, in nanoseconds since 1970, unless this is 0.
+    #[prost(int64, tag = "9")]
+    pub expiration_ns: i64,
+    /// Whether it deletes the contents of a directory.
+    #[prost(bool, tag = "12")]
+    pub is_recursive: bool,
+    /// Whether it changes only the expiration.
+    #[prost(bool, tag = "17")]
+    pub is_refresh: bool,
+}
+
+impl V2Request {
+    /// Decodes the data of an entry, if that is a client's write of v2 keys.
+    #[must_use]
+    pub fn key_write(data: &Bytes) -> Option<V2Request> {
+        let is_write = |it: &V2Request| matches!(&*it.method, b"PUT" | b"POST" | b"DELETE");
+        let whole = V2Request::decode(data.clone()).ok()?;
+        // `Body::V2` has the same tag as `method`.
+        let request =
+            if is_write(&whole) { whole } else { V2Request::decode(whole.method).ok()? };
+        let is_key = request.path == "/1" || request.path.starts_with(b"/1/");
+        (is_write(&request) && is_key).then_some(request)
+    }
 }
 
 #[derive(Message)]

@@ -18,8 +18,8 @@ use kvstore::store::{Conversion, ConversionError, LeaseId, Revision, Ttl};
 use kvstore::wire::auth::Secret;
 use prost::Message;
 
-pub use self::entry::Attributes;
-use self::entry::{Body, Header, RaftRequest, V2Request};
+pub use self::entry::{Attributes, V2Request};
+use self::entry::{Body, Header, RaftRequest};
 use self::permissions::{Checks, Permissions};
 use super::kv::request::translate_txn;
 use crate::pb::etcdserverpb::alarm_request::AlarmAction;
@@ -35,9 +35,6 @@ pub enum ReplayError {
     /// It is no request of etcd 3.4 to 3.7.
     #[error("it is an unknown kind of request")]
     Unknown,
-    /// It changes the v2 store.
-    #[error("it is a write through the v2 API")]
-    V2Write,
     /// Later requests fail while the alarm is active.
     #[error("it raises an alarm")]
     Alarm,
@@ -61,7 +58,7 @@ pub struct Rules {
 /// The contents of a normal entry.
 #[derive(Debug)]
 pub enum Logged {
-    /// It changes nothing that a takeover keeps.
+    /// It changes nothing that a takeover keeps. See also [`V2Request::key_write`].
     Nothing,
     /// The member with this ID publishes its attributes.
     Attributes(u64, Attributes),
@@ -129,11 +126,11 @@ impl Logged {
 }
 
 /// Returns `None` if the message is no request of the v2 API.
-fn decode_v2(V2Request { method, path, value }: &V2Request) -> Option<Result<Logged, ReplayError>> {
+fn decode_v2(request: &V2Request) -> Option<Result<Logged, ReplayError>> {
+    let V2Request { method, path, value, .. } = request;
     let path = str::from_utf8(path).unwrap_or_default();
     let member = path.strip_prefix("/0/members/").and_then(|it| it.strip_suffix("/attributes"));
     Some(match (&**method, member) {
-        (b"SYNC" | b"QGET", _) => Ok(Logged::Nothing),
         (b"PUT", Some(member)) => {
             let decoded =
                 u64::from_str_radix(member, 16).ok().zip(serde_json::from_slice(value).ok());
@@ -142,7 +139,7 @@ fn decode_v2(V2Request { method, path, value }: &V2Request) -> Option<Result<Log
         (b"PUT", None) if path == "/0/version" => {
             Ok(Logged::ClusterVersion(String::from_utf8_lossy(value).into_owned()))
         }
-        (b"PUT" | b"POST" | b"DELETE", _) => Err(ReplayError::V2Write),
+        (b"PUT" | b"POST" | b"DELETE" | b"SYNC" | b"QGET", _) => Ok(Logged::Nothing),
         _ => return None,
     })
 }

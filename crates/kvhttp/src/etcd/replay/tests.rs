@@ -84,18 +84,35 @@ fn a_deeply_nested_transaction_is_replayed() {
     assert_eq!(store.store().revision(), Revision(2));
 }
 
+fn v2_request(method: &'static str, path: &'static str) -> V2Request {
+    V2Request { method: method.into(), path: path.into(), value: "{}".into(), ..Default::default() }
+}
+
 #[test]
-fn unknown_requests_alarms_and_v2_writes_are_errors() {
-    let v2 = |method: &'static str, path: &'static str| {
-        V2Request { method: method.into(), path: path.into(), value: "{}".into() }.encode_to_vec()
-    };
+fn writes_of_v2_keys_are_recognized_in_both_encodings() {
+    for (method, path, is_key_write) in [
+        ("PUT", "/1/key", true),
+        ("POST", "/1", true),
+        ("QGET", "/1/key", false),
+        ("PUT", "/0/version", false),
+    ] {
+        let nested = RaftRequest { header: None, body: Some(Body::V2(v2_request(method, path))) };
+        for data in [v2_request(method, path).encode_to_vec(), nested.encode_to_vec()] {
+            assert_eq!(V2Request::key_write(&data.into()).is_some(), is_key_write, "{path}");
+        }
+    }
+}
+
+#[test]
+fn unknown_requests_and_alarms_are_errors() {
+    let v2 = |method, path| v2_request(method, path).encode_to_vec();
     let alarm = pb::AlarmRequest { action: AlarmAction::Activate.into(), member_id: 1, alarm: 1 };
     let alarm = RaftRequest { header: None, body: Some(Body::Alarm(alarm)) }.encode_to_vec();
     for (data, error) in [
         (vec![0x62, 0], Some(ReplayError::Unknown)),
         (vec![0xff], Some(ReplayError::Unknown)),
         (alarm, Some(ReplayError::Alarm)),
-        (v2("PUT", "/1/key"), Some(ReplayError::V2Write)),
+        (v2("PUT", "/1/key"), None),
         (v2("PUT", "/0/members/8e9e05c52164694d/attributes"), None),
         (v2("SYNC", ""), None),
     ] {
