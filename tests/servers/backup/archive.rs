@@ -195,20 +195,52 @@ fn a_backup_that_was_down_too_long_records_a_gap_and_old_files_expire() {
 }
 
 #[test]
-fn a_second_writer_takes_over_and_another_history_is_refused() {
+fn a_manual_run_gets_a_base_from_the_regular_backup_and_leaves_it_running() {
+    let (cluster, bucket) = (started(1), Bucket::in_memory());
+    for archive in [Archive::directory("archive"), Archive::in_bucket(&bucket, "s3://backups")] {
+        let options = format!("--interval 50ms --keep 30d --recipient {PUBLIC_KEY}");
+        let regular = archive.run(&cluster, &options);
+        regular.wait_for_text("wrote a base");
+        archive.command(&cluster, "run", "").expect_text(6, "another backup is writing");
+        archive
+            .command(&cluster, "run", "--new-base")
+            .expect_text(0, "running backup wrote a base");
+        let revision = cluster.sh("kvctl set a 1 -o json").json()["revision"].as_u64().unwrap();
+        let ranges = wait_for_revision(&cluster, &archive, revision);
+        assert_eq!(ranges[0]["bases"].as_array().unwrap().len(), 2);
+        archive.command(&cluster, "list", "").expect_output("keep      30d");
+        stop(regular);
+    }
+}
+
+#[test]
+fn a_run_without_keep_uses_the_retention_of_the_archive() {
+    let cluster = started(1);
+    let (archive, backup) = backing_up(&cluster, "--keep 1s");
+    let first = files(&cluster, "bases").remove(0);
+    // It is killed, so its successor gets no response and takes over.
+    drop(backup);
+    let (_, backup) = backing_up(&cluster, "--new-base");
+    eventually("the first base to expire", LIMIT, || (!first.exists()).then_some(()));
+    stop(backup);
+    let (_, backup) = backing_up(&cluster, "--new-base --keep 30d");
+    stop(backup);
+    archive.run(&cluster, "").wait_for_text("keeping the last 30d");
+}
+
+#[test]
+fn a_writer_that_does_not_respond_is_taken_over_and_another_history_is_refused() {
     let mut cluster = started(1);
     cluster.server_mut("s1").stop();
     let data = cluster.server("s1").data().display().to_string();
     cluster.sh(&format!("cp -a {data} old")).expect_code(0);
     cluster.start_all();
-    let (archive, mut first) = backing_up(&cluster, "");
-    let mut second = archive.run(&cluster, "--interval 50ms");
-    second.wait_for_text("continuing after");
+    let (archive, mut loser) = backing_up(&cluster, "");
+    loser.signal(Signal::STOP);
+    let mut winner = archive.run(&cluster, "--interval 50ms");
+    winner.wait_for_text("continuing after");
+    loser.signal(Signal::CONT);
     cluster.sh("kvctl set a 1").expect_code(0);
-    let exited = eventually("one writer to exit", LIMIT, || {
-        [&mut first, &mut second].iter_mut().position(|it| it.child.try_wait().unwrap().is_some())
-    });
-    let [mut loser, mut winner] = if exited == 0 { [first, second] } else { [second, first] };
     assert_eq!(loser.wait(), Some(6));
     loser.wait_for_text("run only one");
     wait_for_revision(&cluster, &archive, 2);

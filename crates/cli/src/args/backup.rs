@@ -105,13 +105,15 @@ Examples:
   kvctl backup run s3://backups/kvctl --recipient \"$(age-keygen -y key.txt)\"
 
 It continues where an earlier run has stopped. Once started, it follows failovers, and waits while
-the cluster or the storage is unavailable. With auth, it needs the role root.")]
+the cluster or the storage is unavailable. With auth, it needs the role root. If another backup is
+writing to DEST, that one continues, and this one exits with code 6.")]
 pub(crate) struct BackupRunArgs {
     #[command(flatten)]
     pub(crate) archive: ArchiveArgs,
-    /// Keep every moment of this period restorable, and delete older files
-    #[arg(long, value_name = "DURATION", default_value = "7d", value_parser = period)]
-    pub(crate) keep: Duration,
+    /// Keep every moment of this period restorable, and delete older files [default: the period
+    /// stored in the archive; 7d for a new archive]
+    #[arg(long, value_name = "DURATION", value_parser = period)]
+    pub(crate) keep: Option<Duration>,
     /// Write the latest changes this often
     #[arg(long, value_name = "DURATION", default_value = "5s", value_parser = values::duration)]
     pub(crate) interval: Duration,
@@ -124,7 +126,8 @@ pub(crate) struct BackupRunArgs {
     /// Continue an encrypted archive without encryption
     #[arg(long, conflicts_with = "recipient")]
     pub(crate) no_encryption: bool,
-    /// Write a new base snapshot now, for example after `verify` has found damage
+    /// Write a new base snapshot now, for example after `verify` has found damage. If another
+    /// backup is running, let that one write it, and exit
     #[arg(long)]
     pub(crate) new_base: bool,
     /// Serve Prometheus metrics at /metrics on this address

@@ -3,6 +3,7 @@
 use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::io::{self, Cursor, Read};
+use std::str::FromStr;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicU64};
@@ -128,7 +129,9 @@ impl Archive {
     }
 
     /// The files of one kind, with their sizes. Files with other names are ignored.
-    pub(super) fn list<Name: FileName>(&self) -> Result<BTreeMap<Name, u64>, ArchiveError> {
+    pub(super) fn list<Name: FileName + FromStr>(
+        &self,
+    ) -> Result<BTreeMap<Name, u64>, ArchiveError> {
         let parse = |text: &str| text.parse().ok().filter(|it: &Name| it.to_string() == text);
         let (mut listed, mut token) = (BTreeMap::new(), None);
         for _ in 0..PAGES_MAX {

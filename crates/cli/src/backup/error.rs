@@ -3,6 +3,8 @@
 use crate::exit::Exit;
 use crate::failure::Failure;
 
+pub(super) const ONLY_ONE_WRITER: &str = "run only one `kvctl backup run` for each destination";
+
 /// Each variant has the full path or URL of the file.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(super) enum ArchiveError {
@@ -42,7 +44,7 @@ impl From<ArchiveError> for Failure {
             ArchiveError::NoKey(_) | ArchiveError::WrongKey(_) => failure(Exit::Usage),
             ArchiveError::Conflict(_) => failure(Exit::Refused)
                 .detail("this backup has stopped, so that the archive stays consistent")
-                .hint("run only one `kvctl backup run` for each destination"),
+                .hint(ONLY_ONE_WRITER),
         }
     }
 }

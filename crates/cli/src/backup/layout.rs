@@ -4,6 +4,7 @@
 //! log/CHAIN-NUMBER         a segment: the log entries that follow those of the previous number
 //! parts/INDEX-SEGMENT-N    a piece of a base snapshot
 //! bases/INDEX-SEGMENT      the description of a complete base snapshot
+//! requests/NAME            an empty file: a request to the running backup, which deletes it
 //! ```
 //!
 //! A chain is a sequence of segments without a gap. Its first segment is empty.
@@ -15,7 +16,7 @@ use kvstore::wire::feed::Moment;
 use serde::{Deserialize, Serialize};
 
 /// The name of a file within its directory.
-pub(super) trait FileName: Copy + Ord + fmt::Display + FromStr {
+pub(super) trait FileName: Copy + Ord + fmt::Display {
     const DIRECTORY: &str;
 
     fn path(self) -> String {
@@ -59,6 +60,26 @@ pub(super) struct Segment {
     pub(super) bytes_since_base: u64,
     /// A gap follows, so the chain ends here.
     pub(super) is_last: bool,
+    #[serde(flatten)]
+    pub(super) settings: WriterSettings,
+}
+
+/// What a segment tells the next writer about its own. Release 0.1.0 neither writes nor reads it.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct WriterSettings {
+    /// The period that stays restorable; `None` if it is unknown.
+    pub(super) keep_seconds: Option<u64>,
+    /// How often the writer looks for a [`Request`]; 0 once it has stopped.
+    pub(super) poll_ms: Option<u64>,
+}
+
+/// What another `backup run` requests from the running one.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Request {
+    /// The running backup deletes this file at once, to show that it runs.
+    Ping,
+    /// It deletes this file when it has written a new base.
+    NewBase,
 }
 
 /// How far a chain reaches.
@@ -119,6 +140,19 @@ impl FileName for BaseId {
 
 impl FileName for PartId {
     const DIRECTORY: &str = "parts";
+}
+
+impl FileName for Request {
+    const DIRECTORY: &str = "requests";
+}
+
+impl fmt::Display for Request {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.write_str(match self {
+            Request::Ping => "ping",
+            Request::NewBase => "new-base",
+        })
+    }
 }
 
 impl fmt::Display for SegmentId {

@@ -2,7 +2,9 @@
 
 use std::collections::BTreeSet;
 use std::io::{self, Write};
+use std::time::Duration;
 
+use kvstore::config::Age;
 use serde_json::{Value, json};
 
 use super::archive::Archive;
@@ -41,6 +43,9 @@ impl Answer for Listing<'_> {
         writeln!(out, "cluster   {}", catalog.cluster_id.escape_debug())?;
         writeln!(out, "size      {}", size(catalog.bytes()))?;
         writeln!(out, "bases     {}", ranges.iter().map(|it| it.bases.len()).sum::<usize>())?;
+        if let Some(seconds) = catalog.head.1.settings.keep_seconds {
+            writeln!(out, "keep      {}", Age(Duration::from_secs(seconds)))?;
+        }
         for recipient in BTreeSet::from_iter(catalog.bases.iter().flat_map(|it| &it.recipients)) {
             writeln!(out, "key       {}", recipient.escape_debug())?;
         }
@@ -65,7 +70,12 @@ impl Answer for Listing<'_> {
     fn json(&self) -> Value {
         let Catalog { cluster_id, .. } = self.catalog;
         let bytes = self.catalog.bytes();
-        json!({ "cluster_id": cluster_id, "bytes": bytes, "ranges": self.json_lines() })
+        json!({
+            "cluster_id": cluster_id,
+            "bytes": bytes,
+            "keep_seconds": self.catalog.head.1.settings.keep_seconds,
+            "ranges": self.json_lines(),
+        })
     }
 
     fn json_lines(&self) -> Vec<Value> {

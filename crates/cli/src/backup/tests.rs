@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
 use std::sync::{Arc, Mutex};
+use std::time::Duration;
 
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
@@ -18,8 +19,9 @@ use raft::node::{Configuration, Incarnation, Member, NodeId, Voter};
 use super::archive::Archive;
 use super::catalog::Catalog;
 use super::keys::Keys;
-use super::layout::{Base, BaseId, ChainEnd};
+use super::layout::{Base, BaseId, ChainEnd, WriterSettings};
 use super::replay::{Target, restore_from};
+use super::run::retention::stored_period;
 use super::run::writer::Writer;
 use super::storage::{Created, Page, Storage, StorageError};
 use super::verify::verify;
@@ -170,9 +172,8 @@ impl Process {
     fn start(files: &Files) -> Process {
         let changes_left = Arc::new(AtomicU32::new(u32::MAX));
         let archive = archive(files, Arc::clone(&changes_left));
-        let writer =
-            Writer::open(Arc::clone(&archive), "c".into(), Catalog::read(&archive).unwrap())
-                .unwrap();
+        let (catalog, settings) = (Catalog::read(&archive).unwrap(), WriterSettings::default());
+        let writer = Writer::open(Arc::clone(&archive), "c".into(), catalog, settings).unwrap();
         Process { archive, writer, changes_left, uploaded: None }
     }
 
@@ -307,6 +308,18 @@ fn retention_deletes_old_files_and_abandoned_parts() {
 }
 
 #[test]
+fn the_default_period_never_prunes_an_archive_that_was_kept_for_longer() {
+    let days = |count: u64| Duration::from_hours(24 * count);
+    let mut catalog = Catalog::require(&reader(&example().0)).unwrap();
+    assert_eq!([None, Some(&catalog)].map(stored_period), [Some(days(7)); 2]);
+    // Both bases are now older than the default period, which would have deleted the first.
+    catalog.head.1.end.until_ms += days(8).as_millis() as u64;
+    assert_eq!(stored_period(Some(&catalog)), None);
+    catalog.head.1.settings.keep_seconds = Some(days(30).as_secs());
+    assert_eq!(stored_period(Some(&catalog)), Some(days(30)));
+}
+
+#[test]
 fn damage_to_any_file_is_reported_with_a_revision_that_can_be_restored() {
     let (intact, cluster, _) = example();
     let intact = intact.lock().unwrap().clone();
@@ -388,8 +401,8 @@ fn another_cluster_cannot_write_to_an_archive() {
     let (files, ..) = example();
     let before = files.lock().unwrap().clone();
     let archive = archive(&files, Arc::new(u32::MAX.into()));
-    let opened =
-        Writer::open(Arc::clone(&archive), "other".into(), Catalog::read(&archive).unwrap());
+    let catalog = Catalog::read(&archive).unwrap();
+    let opened = Writer::open(archive, "other".into(), catalog, WriterSettings::default());
     assert!(opened.err().unwrap().to_string().contains("archive of another cluster"));
     assert_eq!(*files.lock().unwrap(), before);
 }

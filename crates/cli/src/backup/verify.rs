@@ -59,7 +59,7 @@ pub(super) fn run(console: &Console, args: &VerifyArchiveArgs) -> Result<(), Fai
     };
     let latest = catalog.head.1.end.latest.index;
     Err(match first.is_damage() && ranges.last().is_none_or(|it| it.last.index < latest) {
-        true => failure.hint("to protect later changes, restart the backup once with --new-base"),
+        true => failure.hint("to protect later changes, run `kvctl backup run` with --new-base"),
         false => failure,
     })
 }

@@ -95,7 +95,7 @@ pub use tls::{
     TlsOverrides, TlsProtocol, TlsVersion, Transition, system_ca_file,
 };
 #[doc(hidden)]
-pub use units::{format_short_size, format_size, parse_duration, parse_ttl};
+pub use units::{Age, format_short_size, format_size, parse_duration, parse_ttl};
 #[doc(hidden)]
 pub use url::Url;
 

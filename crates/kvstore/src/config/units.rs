@@ -141,8 +141,9 @@ impl fmt::Display for Time {
     }
 }
 
-/// The same, for the settings that accept days.
-pub(super) struct Age(pub(super) Duration);
+/// A duration in the largest unit that leaves no remainder, which may be days.
+#[derive(Clone, Copy, Debug)]
+pub struct Age(pub Duration);
 
 impl fmt::Display for Age {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {

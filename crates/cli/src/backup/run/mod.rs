@@ -2,12 +2,13 @@
 //!
 //! One thread reads the cluster's `feed`, another downloads a `base` when one is due, and a third
 //! deletes expired files (`retention`). The `writer` alone appends segments, and the loop in this
-//! file passes the results of the others to it.
+//! file passes the results of the others to it. A second `backup run` only makes `requests`.
 
 mod base;
 mod feed;
 mod metrics;
-mod retention;
+mod requests;
+pub(super) mod retention;
 mod source;
 pub(super) mod writer;
 
@@ -17,18 +18,20 @@ use std::sync::mpsc::RecvTimeoutError;
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
+use kvstore::config::Age;
 use tokio::task::spawn_blocking;
 use tokio::time::timeout;
 
 use self::base::Download;
 use self::feed::{Batch, FeedEnd};
 use self::metrics::Metrics;
+use self::requests::{Next, POLL_INTERVAL_MAX, Responder};
 use self::source::Source;
 use self::writer::Writer;
 use super::archive::Archive;
 use super::catalog::Catalog;
 use super::keys::Keys;
-use super::layout::{Base, ChainEnd};
+use super::layout::{Base, ChainEnd, FileName, Request, WriterSettings};
 use super::storage;
 use super::time::describe;
 use crate::args::{BackupRunArgs, Global};
@@ -66,18 +69,7 @@ pub(super) async fn run(global: &Global, args: BackupRunArgs) -> Result<(), Fail
     let source = Source::connect(CommandContext::new(global)?).await?;
     let stopping = source.clone();
     let mut work = spawn_blocking(move || {
-        let catalog = Catalog::read(&archive)?;
-        let newest = catalog.as_ref().and_then(|it| it.bases.last());
-        if let Some(key) = newest.and_then(|base| base.recipients.first())
-            && !(archive.keys.encrypts() || args.no_encryption)
-        {
-            return Err(Failure::usage("the archive is encrypted, but --recipient is missing")
-                .detail(format!("its key is {}", key.escape_debug()))
-                .hint("add --recipient KEY, or --no-encryption to continue without encryption"));
-        }
-        let writer = Writer::open(Arc::clone(&archive), source.cluster_id(), catalog)?;
-        let (bases, cluster_ms, current_ms) = Default::default();
-        Backup { archive, source, writer, metrics, args, bases, cluster_ms, current_ms }.run()
+        Backup::open(archive, source, metrics, args)?.map_or(Ok(()), Backup::run)
     });
     let ended = tokio::select! {
         ended = &mut work => Ok(ended),
@@ -95,6 +87,7 @@ struct Backup {
     archive: Arc<Archive>,
     source: Source,
     writer: Writer,
+    responder: Responder,
     metrics: Arc<Metrics>,
     args: BackupRunArgs,
     bases: BaseSchedule,
@@ -111,6 +104,17 @@ struct BaseSchedule {
     uploaded: Option<Base>,
     /// When the last attempt failed, and the pause after that.
     failed: Option<(Instant, Duration)>,
+    request: BaseRequest,
+}
+
+/// The progress of `--new-base`, whether this process or another one was started with it.
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+enum BaseRequest {
+    #[default]
+    None,
+    Waiting,
+    /// The current attempt began after the request, and so satisfies it.
+    Begun,
 }
 
 fn local_ms() -> u64 {
@@ -121,7 +125,73 @@ fn join<T>(thread: JoinHandle<T>) -> T {
     thread.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))
 }
 
+/// Refuses to continue an encrypted archive without encryption, unless that is requested.
+fn check_encryption(
+    archive: &Archive,
+    catalog: &Catalog,
+    args: &BackupRunArgs,
+) -> Result<(), Failure> {
+    match catalog.bases.last().and_then(|base| base.recipients.first()) {
+        Some(key) if !(archive.keys.encrypts() || args.no_encryption) => {
+            Err(Failure::usage("the archive is encrypted, but --recipient is missing")
+                .detail(format!("its key is {}", key.escape_debug()))
+                .hint("add --recipient KEY, or --no-encryption to continue without encryption"))
+        }
+        _ => Ok(()),
+    }
+}
+
 impl Backup {
+    /// Becomes the writer of the archive. Returns `None` if nothing is left to do.
+    fn open(
+        archive: Arc<Archive>,
+        source: Source,
+        metrics: Arc<Metrics>,
+        args: BackupRunArgs,
+    ) -> Result<Option<Backup>, Failure> {
+        let mut catalog = Catalog::read(&archive)?;
+        if let Some(found) = &catalog {
+            writer::check_cluster(&archive, found, &source.cluster_id())?;
+            match requests::defer_to_running(&archive, found, &source, &args)? {
+                Next::Exit => return Ok(None),
+                Next::Write => {}
+                Next::TakeOver => catalog = Catalog::read(&archive)?,
+            }
+        }
+        catalog.iter().try_for_each(|catalog| check_encryption(&archive, catalog, &args))?;
+        let keep = args.keep.or_else(|| retention::stored_period(catalog.as_ref()));
+        match keep {
+            Some(keep) => archive.console.note(&format!("keeping the last {}", Age(keep))),
+            None => archive.console.warn(
+                "the archive covers more than 7d but does not record its retention; no file \
+                 expires until the backup is started with --keep",
+            ),
+        }
+        let poll_interval = args.interval.clamp(TICK, POLL_INTERVAL_MAX);
+        let settings = WriterSettings {
+            keep_seconds: keep.map(|it| it.as_secs()),
+            poll_ms: Some(poll_interval.as_millis() as u64),
+        };
+        let responder = Responder::spawn(Arc::clone(&archive), source.clone(), poll_interval);
+        let writer = Writer::open(Arc::clone(&archive), source.cluster_id(), catalog, settings)?;
+        let (mut bases, cluster_ms, current_ms) = (BaseSchedule::default(), 0, None);
+        if args.new_base || archive.exists(Request::NewBase)? {
+            bases.request = BaseRequest::Waiting;
+        }
+        let backup = Backup {
+            archive,
+            source,
+            writer,
+            responder,
+            metrics,
+            args,
+            bases,
+            cluster_ms,
+            current_ms,
+        };
+        Ok(Some(backup))
+    }
+
     fn run(mut self) -> Result<(), Failure> {
         self.metrics.current_ms.store(self.writer.restorable_until_ms.min(local_ms()), Relaxed);
         if let Some(end) = self.writer.end() {
@@ -186,6 +256,10 @@ impl Backup {
 
     fn append(&mut self, batch: &Batch) -> Result<(), Failure> {
         let is_idle = batch.changes.entries.is_empty();
+        if self.source.is_stopping() {
+            // The next backup then starts without waiting for a response.
+            self.writer.settings.poll_ms = Some(0);
+        }
         if !is_idle || self.source.is_stopping() || self.writer.idle_for() >= IDLE_SEGMENT_EVERY {
             self.writer.append(&batch.changes, batch.end)?;
         }
@@ -206,6 +280,13 @@ impl Backup {
 
     fn maintain_bases(&mut self) -> Result<(), Failure> {
         self.collect_base();
+        // The request is repeated until its file is deleted, which may just have happened.
+        if self.responder.take_base_request()
+            && self.bases.request == BaseRequest::None
+            && self.archive.exists(Request::NewBase)?
+        {
+            self.bases.request = BaseRequest::Waiting;
+        }
         let reached = self.writer.end().map_or(0, |end| end.latest.index);
         if let Some(base) = self.bases.uploaded.take_if(|base| base.id.index <= reached) {
             self.commit_base(base)?;
@@ -213,7 +294,8 @@ impl Backup {
         // Files expire by the earlier of two clocks, so that one wrong clock deletes nothing.
         let now_ms = self.cluster_ms.min(local_ms());
         if self.bases.running.is_none() && self.bases.uploaded.is_none() {
-            self.writer.expire(now_ms.saturating_sub(self.args.keep.as_millis() as u64))?;
+            let keep_seconds = self.writer.settings.keep_seconds.unwrap_or(u64::MAX);
+            self.writer.expire(now_ms.saturating_sub(keep_seconds.saturating_mul(1000)))?;
             if self.is_base_due() {
                 self.writer.append_empty()?;
                 self.start_base(None);
@@ -226,7 +308,7 @@ impl Backup {
         let is_paused = self.bases.failed.is_some_and(|(at, pause)| at.elapsed() < pause);
         let is_outdated = |base: &Base| {
             let age_ms = self.cluster_ms.saturating_sub(base.moment.time_ms);
-            self.args.new_base
+            self.bases.request != BaseRequest::None
                 || Duration::from_millis(age_ms) >= self.args.base_every
                 || self.writer.bytes_since_base() > base.bytes.max(BASE_AFTER_BYTES_MIN)
                 || base.recipients != self.archive.keys.recipient_names()
@@ -240,6 +322,9 @@ impl Backup {
     fn start_base(&mut self, begun: Option<Download>) {
         let (source, archive) = (self.source.clone(), Arc::clone(&self.archive));
         let segment = self.writer.begin_base();
+        if self.bases.request == BaseRequest::Waiting {
+            self.bases.request = BaseRequest::Begun;
+        }
         self.bases.running = Some(thread::spawn(move || {
             let download = begun.map_or_else(|| Download::begin(&source), Ok)?;
             download.upload(&source, &archive, segment)
@@ -261,7 +346,10 @@ impl Backup {
     fn commit_base(&mut self, base: Base) -> Result<(), Failure> {
         let text = format!("wrote a base of {} at {}", size(base.bytes), describe(base.moment));
         self.writer.commit_base(base)?;
-        self.args.new_base = false;
+        if self.bases.request == BaseRequest::Begun {
+            self.bases.request = BaseRequest::None;
+            self.archive.remove(&Request::NewBase.path())?;
+        }
         self.report_progress();
         self.archive.console.note(&text);
         Ok(())

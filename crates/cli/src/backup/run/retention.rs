@@ -1,10 +1,28 @@
 //! Decides which files of an archive have expired.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use crate::backup::archive::Archive;
+use crate::backup::catalog::Catalog;
 use crate::backup::error::ArchiveError;
 use crate::backup::layout::{Base, BaseId, FileName, PartId, SegmentId};
+
+const KEEP_DEFAULT: Duration = Duration::from_hours(7 * 24);
+
+/// A backup deletes a file within this time after it has expired.
+const DELETION_DELAY_MAX: Duration = Duration::from_hours(1);
+
+/// The period to keep if `--keep` is absent; `None` if it is unknown, so that nothing may expire.
+pub(in crate::backup) fn stored_period(catalog: Option<&Catalog>) -> Option<Duration> {
+    let Some(Catalog { head: (_, head), bases, .. }) = catalog else { return Some(KEEP_DEFAULT) };
+    // Release 0.1.0 has not stored its period. That was longer than the default if the archive has
+    // a base which the default would have deleted.
+    let cutoff = Duration::from_millis(head.end.until_ms).saturating_sub(KEEP_DEFAULT);
+    let cutoff_ms = cutoff.saturating_sub(DELETION_DELAY_MAX).as_millis() as u64;
+    let default = (candidates(bases, cutoff_ms).count() <= 1).then_some(KEEP_DEFAULT);
+    head.settings.keep_seconds.map(Duration::from_secs).or(default)
+}
 
 /// The bases from which every moment from `cutoff_ms` on can be reached, oldest first.
 pub(super) fn candidates(bases: &[Base], cutoff_ms: u64) -> impl Iterator<Item = &Base> {

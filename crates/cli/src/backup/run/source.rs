@@ -46,7 +46,7 @@ pub(super) struct Source {
 impl Source {
     pub(super) async fn connect(context: CommandContext) -> Result<Source, Failure> {
         let cluster = context.client().cluster();
-        // The exit code of a refusal tells a service manager that a restart is useless.
+        // Service units may treat the exit code of a refusal as final.
         let page = cluster.feed(NO_ENTRIES, NO_ENTRIES).await.map_err(|error| match error.kind() {
             ErrorKind::Refused => Failure::from(error).with_exit(Exit::Unreachable),
             _ => error.into(),

@@ -18,16 +18,23 @@ use super::retention::{self, Survey};
 use crate::backup::archive::Archive;
 use crate::backup::catalog::{Catalog, Range};
 use crate::backup::error::ArchiveError;
-use crate::backup::layout::{Base, BaseId, ChainEnd, FileName, PartId, Segment, SegmentId};
+use crate::backup::layout::{
+    Base, BaseId, ChainEnd, FileName, PartId, Request, Segment, SegmentId, WriterSettings,
+};
 use crate::backup::storage::Created;
 use crate::exit::Exit;
 use crate::failure::Failure;
+
+const DIRECTORIES: [&str; 4] =
+    [SegmentId::DIRECTORY, PartId::DIRECTORY, BaseId::DIRECTORY, Request::DIRECTORY];
 
 pub(in crate::backup) struct Writer {
     archive: Arc<Archive>,
     cluster_id: String,
     /// Distinguishes this writer's segments from equal ones of another writer.
     tag: u64,
+    /// Each new segment has these.
+    pub(super) settings: WriterSettings,
     /// The last segment. Its `base` has been described.
     head: Option<(SegmentId, Segment)>,
     /// The complete bases that are kept, oldest first.
@@ -61,25 +68,37 @@ pub(super) fn diverged() -> Failure {
         .hint("keep this archive, and start a backup with another DEST")
 }
 
+/// Refuses the archive of another cluster.
+pub(super) fn check_cluster(
+    archive: &Archive,
+    catalog: &Catalog,
+    cluster_id: &str,
+) -> Result<(), Failure> {
+    if catalog.cluster_id == cluster_id {
+        return Ok(());
+    }
+    let text = format!("{} is the archive of another cluster", archive.location(""));
+    Err(Failure::new(Exit::Refused, text)
+        .detail(format!("it has the ID {}", catalog.cluster_id.escape_debug()))
+        .detail(format!("this cluster has the ID {cluster_id}; a restore creates a new ID"))
+        .hint("use another DEST"))
+}
+
 impl Writer {
     /// Opens or creates an archive, and takes it over from any other writer.
     pub(in crate::backup) fn open(
         archive: Arc<Archive>,
         cluster_id: String,
         catalog: Option<Catalog>,
+        settings: WriterSettings,
     ) -> Result<Writer, Failure> {
-        if let Some(other) = catalog.as_ref().filter(|it| it.cluster_id != cluster_id) {
-            let text = format!("{} is the archive of another cluster", archive.location(""));
-            return Err(Failure::new(Exit::Refused, text)
-                .detail(format!("it has the ID {}", other.cluster_id.escape_debug()))
-                .detail(format!("this cluster has the ID {cluster_id}; a restore creates a new ID"))
-                .hint("use another DEST"));
-        }
-        archive.prepare(&[SegmentId::DIRECTORY, PartId::DIRECTORY, BaseId::DIRECTORY])?;
+        catalog.iter().try_for_each(|catalog| check_cluster(&archive, catalog, &cluster_id))?;
+        archive.prepare(&DIRECTORIES)?;
         let mut writer = Writer {
             archive,
             cluster_id,
             tag: getrandom::u64().map_err(|it| Failure::new(Exit::Unexpected, it.to_string()))?,
+            settings,
             head: None,
             bases: Vec::new(),
             written_at: Instant::now(),
@@ -144,7 +163,9 @@ impl Writer {
         }
         let (after, kept) = (end.index, before.map_or(Vec::new(), |head| head.kept.clone()));
         let id = self.head.as_ref().map_or(SegmentId::FIRST, |(id, _)| id.next_chain());
-        let segment = Segment { after, end, base: None, kept, bytes_since_base: 0, is_last: false };
+        let settings = self.settings;
+        let segment =
+            Segment { after, end, base: None, kept, bytes_since_base: 0, is_last: false, settings };
         self.write(id, segment, &[])
     }
 
@@ -256,7 +277,8 @@ impl Writer {
         change: impl FnOnce(&mut Segment),
     ) -> Result<(), Failure> {
         let Some((id, head)) = &self.head else { return Ok(()) };
-        let mut segment = Segment { after: head.end.index, base: None, ..head.clone() };
+        let (after, settings) = (head.end.index, self.settings);
+        let mut segment = Segment { after, base: None, settings, ..head.clone() };
         change(&mut segment);
         self.write(id.next(), segment, body)
     }
