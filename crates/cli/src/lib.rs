@@ -29,6 +29,8 @@
 //! one whose outcome is unknown. The `kvstore` crate also enforces limits and parses the
 //! configuration. This crate contains no logic that a user of the client library would need.
 
+#![cfg_attr(test, allow(clippy::disallowed_methods, reason = "most tests have no value files"))]
+
 mod args;
 mod backup;
 mod bench;

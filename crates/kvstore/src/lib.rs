@@ -54,6 +54,7 @@
 
 // Parts of the service layer are called only by the server's event loop.
 #![cfg_attr(all(feature = "service", not(feature = "server")), allow(dead_code, unused_imports))]
+#![cfg_attr(test, allow(clippy::disallowed_methods, reason = "most tests have no value files"))]
 
 #[cfg(all(feature = "server", not(unix)))]
 compile_error!(

@@ -72,12 +72,12 @@ pub(super) async fn list(context: &Context) -> Result<Response<ResponseBody>, Er
                 unread = range.above_prefix(prefix);
                 break;
             }
-            let item = match content {
-                Content::KeysAndValues if record.is_stored() => {
+            let item = match (content, record.inline_entry()) {
+                (Content::KeysAndValues, None) => {
                     let loaded = context.call.handle().load(Unloaded::version(record)).await?;
                     json::entry(borrowed(&loaded), content)
                 }
-                Content::KeysAndValues => json::entry(record.entry(), content),
+                (Content::KeysAndValues, Some(entry)) => json::entry(entry, content),
                 _ => json::entry(record.without_value(), content),
             };
             page.push(item).await?;

@@ -83,7 +83,7 @@ impl View {
     /// Whether there are no keys.
     #[doc(hidden)]
     pub fn is_empty(&self) -> bool {
-        self.range(&KeyRange::all(), Order::Ascending).next().is_none()
+        self.scan_records(&KeyRange::all(), Order::Ascending).all(|it| it.record.is_none())
     }
 }
 

@@ -5,6 +5,7 @@ use std::io::{self, BufWriter, Read, Write};
 use raft::StateMachine;
 use raft::storage::{Attachment, Attachments, SnapshotError, SnapshotFile};
 
+use super::observed::Machine;
 use super::{BUFFER_BYTES, load, write_record};
 use crate::store::{SnapshotLoader, Store};
 use crate::value_files::{RestoredFiles, ValueFiles};
@@ -52,7 +53,7 @@ pub fn read_saved_state<T>(
     if !file.has_attachments() {
         return file.read_state(read);
     }
-    convert(file.restore()?, read).map_err(|error| file.damaged(&error))
+    convert(file.restore::<Machine>()?.into_store(), read).map_err(|error| file.damaged(&error))
 }
 
 /// Loads a backup or a checkpoint. The large values of a backup go to `scratch`.
@@ -62,7 +63,7 @@ pub(crate) fn load_saved_store(
     scratch: std::sync::Arc<ValueFiles>,
 ) -> Result<Store, SnapshotError> {
     if file.has_attachments() {
-        return file.restore();
+        return file.restore().map(Machine::into_store);
     }
     let mut not_written = None;
     let loaded = file.read_state(|input| {

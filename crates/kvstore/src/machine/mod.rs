@@ -97,7 +97,8 @@ impl StateMachine for Store {
         load(input, SnapshotLoader::default())
     }
 
-    // A plain store writes no files, but it can open the checkpoint of a server.
+    // A plain store can open the checkpoint of a server. It loads all values, because its released
+    // methods cannot read a file. The server and its tools use `Machine` instead.
     fn restore_attached(
         input: &mut dyn Read,
         attachments: &Attachments,
@@ -106,13 +107,7 @@ impl StateMachine for Store {
         if listed.is_empty() {
             return Self::restore(input);
         }
-        let store = checkpoint::restore(input, attachments, listed)?;
-        // The program of a replica may use the released methods, which need inline values.
-        if attachments.is_read_only() {
-            Ok(store)
-        } else {
-            checkpoint::convert(store, Self::restore)
-        }
+        checkpoint::convert(checkpoint::restore(input, attachments, listed)?, Self::restore)
     }
 }
 

@@ -61,6 +61,15 @@ impl Machine {
         &self.store
     }
 
+    pub(crate) fn into_store(self) -> Store {
+        self.store
+    }
+
+    /// See [`Store::skip_ahead`].
+    pub(crate) fn skip_ahead(&mut self, gap: u64) {
+        self.store.skip_ahead(gap);
+    }
+
     /// Records the commands of the sessions with these nonces. A machine that replaces this one
     /// when a snapshot is installed starts without them.
     pub(crate) fn observe_sessions(&mut self, nonces: Range<u64>) {

@@ -127,7 +127,7 @@ pub use lease::{LeaseOrigin, LeaseRecord, LeaseSeed, Leases};
 pub use reading::{ReadError, Reading, Work};
 #[cfg(feature = "service")]
 #[doc(hidden)]
-pub use record::Record;
+pub use record::{LoadedRecord, Record};
 #[cfg(feature = "service")]
 #[doc(hidden)]
 pub use result::{WriteError, WriteOutcome, WriteResult};
@@ -149,7 +149,7 @@ pub(crate) use tree::{PREFETCHED_MAX, TreePath};
 pub(crate) use value::LoadedValues;
 #[cfg(feature = "service")]
 #[doc(hidden)]
-pub use value::{HasValues, LoadError, Unloaded, WantedValues};
+pub use value::{FetchedValues, HasValues, LoadError, LoadedRecords, Unloaded, WantedValues};
 #[cfg(feature = "service")]
 #[doc(hidden)]
 pub use view::ScannedKey;

@@ -1,10 +1,9 @@
 //! The keys at one position in the history: after a revision, or between two changes of one.
 
-use std::borrow::Cow;
 use std::fmt;
 
 use super::keyspace::Keyspace;
-use super::record::Record;
+use super::record::{LoadedRecord, Record};
 use super::{Keys, LoadError, Order, Rejection, Revision, View};
 
 /// The keys as they were after some change.
@@ -80,7 +79,7 @@ impl<'a> Reading<'a> {
         &self,
         record: &'r Record,
         work: &Work,
-    ) -> Result<Cow<'r, Record>, ReadError> {
+    ) -> Result<LoadedRecord<'r>, ReadError> {
         match record.is_on_disk() && !work.may_wait {
             true => Err(ReadError::TooMuchWork),
             false => Ok(record.load()?),

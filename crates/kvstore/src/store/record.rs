@@ -2,12 +2,13 @@
 //! command that has found the key needs no further cache miss. A large value is a [`StoredValue`].
 
 use std::borrow::Cow;
+use std::ops::Deref;
 use std::sync::Arc;
 
 use super::lease::LeaseId;
 use super::reply::{EntryRef, KeyState, Revision};
 use super::tree::LINE_BYTES;
-use super::value::{IN_MEMORY, LoadError};
+use super::value::LoadError;
 use crate::value_files::{StoredValue, ValueFiles};
 
 /// The numbers that a piece begins with: create revision, mod revision, version, the layout, and
@@ -33,6 +34,10 @@ enum Form {
     /// Its head is the piece without the value.
     Stored(Arc<StoredValue>),
 }
+
+/// A record whose value is inline. Only this type can return the value unconditionally.
+#[derive(Clone, Debug)]
+pub struct LoadedRecord<'a>(Cow<'a, Record>);
 
 // The second form must not make the leaves of the tree larger.
 const _: () = assert!(size_of::<Record>() == size_of::<Arc<[u8]>>());
@@ -92,11 +97,18 @@ impl Record {
         key_and_value.split_at(self.key_length()).0
     }
 
-    /// The key with its value, which must be inline or [loaded](Self::load).
+    /// The key with its value, unless that must be [loaded](Self::load) first.
     #[must_use]
     #[inline]
-    pub fn entry(&self) -> EntryRef<'_> {
-        assert!(!self.is_stored(), "{IN_MEMORY}");
+    pub fn inline_entry(&self) -> Option<EntryRef<'_>> {
+        (!self.is_stored()).then(|| EntryRef { value: self.inline_value(), ..self.without_value() })
+    }
+
+    /// The key with its value, which must be inline. `crates/clippy.toml` forbids this method, so
+    /// each caller must state why the value is inline.
+    #[inline]
+    pub(super) fn expect_entry(&self) -> EntryRef<'_> {
+        assert!(!self.is_stored(), "this method requires that all values are inline");
         EntryRef { value: self.inline_value(), ..self.without_value() }
     }
 
@@ -131,9 +143,9 @@ impl Record {
     /// The record with its value inline, if that is in memory.
     #[must_use]
     #[inline]
-    pub fn cached(&self) -> Option<Cow<'_, Record>> {
-        let Some(value) = self.stored() else { return Some(Cow::Borrowed(self)) };
-        Some(Cow::Owned(Record(Form::Inline(value.cached()?))))
+    pub fn cached(&self) -> Option<LoadedRecord<'_>> {
+        let Some(value) = self.stored() else { return Some(LoadedRecord(Cow::Borrowed(self))) };
+        value.cached().map(LoadedRecord::of_piece)
     }
 
     /// The record with its value inline. It may wait for the disk, and does not affect the cache.
@@ -141,9 +153,9 @@ impl Record {
     /// # Errors
     /// The value cannot be read.
     #[inline]
-    pub fn load(&self) -> Result<Cow<'_, Record>, LoadError> {
-        let Some(value) = self.stored() else { return Ok(Cow::Borrowed(self)) };
-        Ok(Cow::Owned(Record(Form::Inline(value.load().map_err(LoadError::of)?))))
+    pub fn load(&self) -> Result<LoadedRecord<'_>, LoadError> {
+        let Some(value) = self.stored() else { return Ok(LoadedRecord(Cow::Borrowed(self))) };
+        value.load().map(LoadedRecord::of_piece).map_err(LoadError::of)
     }
 
     /// Announces a [`load`](Self::load), so that the disk can serve several at the same time.
@@ -153,9 +165,9 @@ impl Record {
     }
 
     /// Like [`load`](Self::load), for a read that is likely to be repeated.
-    pub(super) fn load_and_cache(&self) -> Result<Record, LoadError> {
-        let Some(value) = self.stored() else { return Ok(self.clone()) };
-        Ok(Record(Form::Inline(value.load_and_cache().map_err(LoadError::of)?)))
+    pub(super) fn load_and_cache(&self) -> Result<LoadedRecord<'_>, LoadError> {
+        let Some(value) = self.stored() else { return Ok(LoadedRecord(Cow::Borrowed(self))) };
+        value.load_and_cache().map(LoadedRecord::of_piece).map_err(LoadError::of)
     }
 
     /// The length of the value, wherever it is.
@@ -250,6 +262,38 @@ impl Record {
     fn word(&self, at: usize) -> u64 {
         let (words, _) = self.bytes().as_chunks();
         words.get(at).map_or(0, |word| u64::from_le_bytes(*word))
+    }
+}
+
+impl<'a> LoadedRecord<'a> {
+    fn of_piece(piece: Arc<[u8]>) -> Self {
+        LoadedRecord(Cow::Owned(Record(Form::Inline(piece))))
+    }
+
+    /// The key with its value.
+    #[must_use]
+    #[inline]
+    pub fn entry(&self) -> EntryRef<'_> {
+        EntryRef { value: self.inline_value(), ..self.without_value() }
+    }
+
+    /// Ends the borrow of the original record.
+    pub(super) fn into_owned(self) -> LoadedRecord<'static> {
+        LoadedRecord(Cow::Owned(self.0.into_owned()))
+    }
+
+    #[inline]
+    pub(super) fn into_record(self) -> Cow<'a, Record> {
+        self.0
+    }
+}
+
+impl Deref for LoadedRecord<'_> {
+    type Target = Record;
+
+    #[inline]
+    fn deref(&self) -> &Record {
+        &self.0
     }
 }
 

@@ -76,6 +76,7 @@ impl Selector {
             && self.mod_revisions.contains(&state.mod_revision.0)
     }
 
+    #[expect(clippy::disallowed_methods, reason = "`select` loads the values that it sorts by")]
     fn compare(&self, left: &Record, right: &Record) -> Ordering {
         let (left_state, right_state) = (left.state(), right.state());
         let ordering = match self.sort_by {
@@ -83,7 +84,7 @@ impl Selector {
             SortKey::Version => left_state.version.cmp(&right_state.version),
             SortKey::CreateRevision => left_state.create_revision.cmp(&right_state.create_revision),
             SortKey::ModRevision => left_state.mod_revision.cmp(&right_state.mod_revision),
-            SortKey::Value => left.entry().value.cmp(right.entry().value),
+            SortKey::Value => left.expect_entry().value.cmp(right.expect_entry().value),
         };
         if self.order == Order::Descending { ordering.reverse() } else { ordering }
     }

@@ -141,8 +141,9 @@ impl Store {
     }
 
     /// The key with its value and numbers.
+    #[expect(clippy::disallowed_methods, reason = "only stores without value files use it")]
     pub fn get(&self, key: &[u8]) -> Option<EntryRef<'_>> {
-        self.keyspace.get(key).map(Record::entry)
+        self.keyspace.get(key).map(Record::expect_entry)
     }
 
     /// The keys as they are now, for as long as the view is held. Takes constant time.

@@ -5,8 +5,9 @@
 //! selects records and takes the values that are in memory, which cannot fail and does no I/O. It
 //! then loads the other values, which can fail and must not run on the thread of the event loop.
 //!
-//! The released methods that return an [`EntryRef`] cannot fail. They serve a store without value
-//! files, whose values are all inline.
+//! The released methods that return an [`EntryRef`] cannot fail, so they require that all values
+//! are inline. No released function returns a store with value files, and `crates/clippy.toml`
+//! forbids those methods in the server.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -14,7 +15,7 @@ use std::{fmt, io};
 
 use bytes::Bytes;
 
-use super::{EntryRef, KeyVersion, Record};
+use super::{EntryRef, KeyVersion, LoadedRecord, Record};
 
 /// The values of a larger result do not enter the cache, unless it has only one. A list therefore
 /// evicts nothing.
@@ -44,19 +45,26 @@ pub struct WantedValues {
     next_position: usize,
 }
 
+/// Records with their values.
+#[derive(Debug, Default)]
+pub struct LoadedRecords(Vec<Record>);
+
+/// The records that a result has lacked, each after its position, in ascending order.
+pub type FetchedValues = Vec<(usize, LoadedRecord<'static>)>;
+
 /// Loaded values, for a reader that selects its records a second time.
 #[derive(Debug, Default)]
 pub(crate) struct LoadedValues {
     /// The position in `records` for the address of each stored value. The record next to it keeps
     /// the address from being reused.
     positions: BTreeMap<usize, (usize, Record)>,
-    records: Vec<Record>,
+    records: LoadedRecords,
 }
 
 /// A result that contains versions of keys in a fixed order.
 pub trait HasValues {
-    /// Takes the loaded records, each after its position, in ascending order.
-    fn set_values(&mut self, loaded: Vec<(usize, Record)>);
+    /// Takes the values that it has lacked.
+    fn set_values(&mut self, loaded: FetchedValues);
 }
 
 impl LoadError {
@@ -74,17 +82,17 @@ impl Unloaded<KeyVersion> {
     }
 }
 
-impl Unloaded<Vec<Record>> {
+impl Unloaded<LoadedRecords> {
     /// Prepares to load the values of these records.
     pub fn records(mut records: Vec<Record>) -> Self {
         let mut wanted = WantedValues { next_position: records.len(), records: Vec::new() };
         for (position, record) in records.iter_mut().enumerate().filter(|(_, it)| it.is_stored()) {
             match record.cached() {
-                Some(cached) => *record = cached.into_owned(),
+                Some(cached) => *record = cached.into_record().into_owned(),
                 None => wanted.records.push((position, record.clone())),
             }
         }
-        wanted.of(records)
+        wanted.of(LoadedRecords(records))
     }
 }
 
@@ -180,24 +188,39 @@ impl<T> Unloaded<T> {
     {
         let may_cache =
             self.wanted.next_position <= 1 || self.stored_bytes() <= CACHED_RESULT_BYTES_MAX;
-        let mut records = std::mem::take(&mut self.wanted.records);
-        for portion in records.chunks_mut(READS_AHEAD_MAX) {
+        let records = std::mem::take(&mut self.wanted.records);
+        let mut fetched = Vec::with_capacity(records.len());
+        for portion in records.chunks(READS_AHEAD_MAX) {
             portion.iter().skip(1).for_each(|(_, record)| record.read_ahead());
-            for (_, record) in portion {
-                *record =
-                    if may_cache { record.load_and_cache()? } else { record.load()?.into_owned() };
+            for (position, record) in portion {
+                let loaded = if may_cache { record.load_and_cache()? } else { record.load()? };
+                fetched.push((*position, loaded.into_owned()));
             }
         }
-        self.selected.set_values(records);
+        self.selected.set_values(fetched);
         Ok(())
     }
 }
 
-impl HasValues for Vec<Record> {
-    fn set_values(&mut self, loaded: Vec<(usize, Record)>) {
+impl LoadedRecords {
+    /// The keys with their values, in the order of the records.
+    #[expect(clippy::disallowed_methods, reason = "`Unloaded` releases them only when loaded")]
+    pub fn entries(&self) -> impl ExactSizeIterator<Item = EntryRef<'_>> + Clone {
+        self.0.iter().map(Record::expect_entry)
+    }
+
+    /// The records, whose values are all inline.
+    #[must_use]
+    pub fn into_records(self) -> Vec<Record> {
+        self.0
+    }
+}
+
+impl HasValues for LoadedRecords {
+    fn set_values(&mut self, loaded: FetchedValues) {
         for (position, record) in loaded {
-            if let Some(place) = self.get_mut(position) {
-                *place = record;
+            if let Some(place) = self.0.get_mut(position) {
+                *place = record.into_record().into_owned();
             }
         }
     }
@@ -207,19 +230,19 @@ impl LoadedValues {
     /// The record with its value, unless that is stored and not among these.
     #[inline]
     pub(super) fn entry<'a>(&'a self, record: &'a Record) -> Option<EntryRef<'a>> {
-        let Some(address) = address(record) else { return Some(record.entry()) };
-        self.records.get(self.positions.get(&address)?.0).map(Record::entry)
+        let Some(address) = address(record) else { return record.inline_entry() };
+        self.records.0.get(self.positions.get(&address)?.0)?.inline_entry()
     }
 }
 
 impl HasValues for LoadedValues {
-    fn set_values(&mut self, loaded: Vec<(usize, Record)>) {
+    fn set_values(&mut self, loaded: FetchedValues) {
         self.records.set_values(loaded);
     }
 }
 
 impl HasValues for KeyVersion {
-    fn set_values(&mut self, loaded: Vec<(usize, Record)>) {
+    fn set_values(&mut self, loaded: FetchedValues) {
         set_values_of([self], loaded);
     }
 }
@@ -227,7 +250,7 @@ impl HasValues for KeyVersion {
 /// Implements [`HasValues`] for a result with these versions.
 pub(crate) fn set_values_of<'a>(
     versions: impl IntoIterator<Item = &'a mut KeyVersion>,
-    loaded: Vec<(usize, Record)>,
+    loaded: FetchedValues,
 ) {
     let mut loaded = loaded.into_iter().peekable();
     for (position, version) in versions.into_iter().enumerate() {
@@ -245,8 +268,6 @@ impl From<LoadError> for io::Error {
         io::Error::other(error)
     }
 }
-
-pub(super) const IN_MEMORY: &str = "this method requires that all values are inline";
 
 /// Unwraps the result of a released method. Only a store with value files can have an error.
 pub(super) fn in_memory<T: Default, E>(result: Result<T, E>) -> T {

@@ -73,8 +73,9 @@ impl View {
     }
 
     /// The key with its value and numbers.
+    #[expect(clippy::disallowed_methods, reason = "only stores without value files use it")]
     pub fn get(&self, key: &[u8]) -> Option<EntryRef<'_>> {
-        self.record(key).map(Record::entry)
+        self.record(key).map(Record::expect_entry)
     }
 
     /// Like [`get`](Self::get), without loading the value.
@@ -88,6 +89,7 @@ impl View {
     }
 
     /// The entries of a range.
+    #[expect(clippy::disallowed_methods, reason = "only stores without value files use it")]
     pub fn range(
         &self,
         range: &KeyRange,
@@ -98,6 +100,7 @@ impl View {
 
     /// Every key that a read of the range looks at. In the past, any amount of work may lie between
     /// two entries, so a server measures its portions by these steps.
+    #[expect(clippy::disallowed_methods, reason = "only stores without value files use it")]
     pub fn scan(
         &self,
         range: &KeyRange,
@@ -105,7 +108,7 @@ impl View {
     ) -> impl Iterator<Item = ScanStep<'_>> + use<'_> {
         self.scan_records(range, order).map(|ScannedKey { key, record, later_versions }| ScanStep {
             key,
-            entry: record.map(Record::entry),
+            entry: record.map(Record::expect_entry),
             later_versions,
         })
     }

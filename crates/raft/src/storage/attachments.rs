@@ -142,12 +142,6 @@ impl Attachments {
         self.0.writing.as_ref()?.settings.as_ref()?.downcast_ref()
     }
 
-    /// Whether a tool has opened them, which reads the state and does not run a replica.
-    #[must_use]
-    pub fn is_read_only(&self) -> bool {
-        self.0.writing.is_none()
-    }
-
     /// The free space of the disk.
     #[must_use]
     pub fn free_bytes(&self) -> u64 {

@@ -6,7 +6,7 @@
 
 use std::ops::ControlFlow;
 
-use kvstore::store::Store;
+use kvstore::service::Machine;
 use raft::node::{Index, Position, Term};
 use raft::storage::SnapshotFile;
 use wal::sim_disk::{Fate, SimDisk};
@@ -77,7 +77,8 @@ fn is_whole(disk: &SimDisk, snapshot: &str) -> bool {
     let Ok(directory) = disk.disk().subdirectory("snapshots") else { return false };
     let opened = SnapshotFile::open(directory.as_ref(), snapshot);
     opened.map(|it| it.with_attachments(directory)).is_ok_and(|snapshot| {
-        let has_values = || snapshot.restore::<Store>().is_ok_and(|it| it.try_hash().is_ok());
+        let has_values =
+            || snapshot.restore::<Machine>().is_ok_and(|it| it.store().try_hash().is_ok());
         snapshot.corrupt_ranges().is_empty() && (!snapshot.has_attachments() || has_values())
     })
 }

@@ -204,8 +204,11 @@ impl Entries {
 
     /// The first of the remaining entries, unless its value must be loaded first.
     pub(super) fn first(&self) -> Option<EntryRef<'_>> {
-        let record = self.list.front().filter(|record| !self.fields.must_load(record))?;
-        Some(if self.fields == Fields::All { record.entry() } else { record.without_value() })
+        let record = self.list.front()?;
+        match self.fields {
+            Fields::All => record.inline_entry(),
+            Fields::NoValue => Some(record.without_value()),
+        }
     }
 
     pub(super) fn remove_first(&mut self) {
@@ -223,7 +226,7 @@ impl Entries {
         }
         let front: Vec<Record> = self.list.range(..self.count_within(bytes)).cloned().collect();
         let stored_count = front.iter().filter(|record| record.is_stored()).count();
-        let loaded = handle.load(Unloaded::records(front)).await?;
+        let loaded = handle.load(Unloaded::records(front)).await?.into_records();
         self.list.iter_mut().zip(loaded).for_each(|(place, record)| *place = record);
         self.stored_count -= stored_count;
         Ok(())

@@ -9,7 +9,7 @@ use super::connection::ClientConnection;
 use super::state::Native;
 use crate::service::{Effect, REQUEST_OVERHEAD_BYTES};
 use crate::store::txn::{ResultsPage, TxnOutcome};
-use crate::store::{HasValues, PageBudget, Record, Rejection, Unloaded};
+use crate::store::{FetchedValues, HasValues, PageBudget, Rejection, Unloaded};
 use crate::wire::query::StoreAnswer;
 
 impl Native {
@@ -59,7 +59,7 @@ impl Native {
 }
 
 impl HasValues for StoreAnswer {
-    fn set_values(&mut self, loaded: Vec<(usize, Record)>) {
+    fn set_values(&mut self, loaded: FetchedValues) {
         match self {
             StoreAnswer::Txn(_, Ok(page)) | StoreAnswer::TxnResults(page) => {
                 page.set_values(loaded)

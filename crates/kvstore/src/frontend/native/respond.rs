@@ -17,7 +17,7 @@ use crate::frontend::queue::ServiceResult;
 use crate::service::{Effect, ErrorKind, Report, ResponseBody, ServiceError, TxnResults};
 use crate::store::txn::{ResultsPosition, TXN_LIST_MAX};
 use crate::store::{
-    Applied, EntryRef, FeatureLevel, PageBudget, Record, Revision, Unloaded, View, WriteResult,
+    Applied, EntryRef, FeatureLevel, PageBudget, Revision, Unloaded, View, WriteResult,
 };
 use crate::wire::admin::{Changed, Transferred};
 use crate::wire::query::{QuerySubject, StoreAnswer};
@@ -154,20 +154,20 @@ impl Native {
 
     #[inline]
     fn send_value(&self, client: &Rc<ClientConnection>, id: u64, key: &[u8], view: &View) {
-        let (found, revision) = (view.record(key), view.revision());
-        let Some(stored) = found.filter(|record| record.is_stored()) else {
-            return self.clients.send_entry(client, id, revision, found.map(Record::entry));
+        let revision = view.revision();
+        let Some(record) = view.record(key) else {
+            return self.clients.send_entry(client, id, revision, None);
         };
-        if let Some(cached) = stored.cached() {
+        if let Some(cached) = record.cached() {
             return self.clients.send_entry(client, id, revision, Some(cached.entry()));
         }
-        let unloaded = (Unloaded::records(vec![stored.clone()]), 0);
+        let unloaded = (Unloaded::records(vec![record.clone()]), 0);
         self.load_and_respond(
             client,
             (id, Effect::NotApplied),
             unloaded,
             move |clients, client, it| {
-                clients.send_entry(client, id, revision, it.first().map(Record::entry));
+                clients.send_entry(client, id, revision, it.entries().next());
             },
         );
     }

@@ -153,16 +153,21 @@ async fn send_chunks(
             let renewed = renew(handle, view).await?;
             release(std::mem::replace(view, renewed), VIEW_AGE_MAX);
         }
-        let Chunk { mut records, end, last_key } = select(view, &range, scan, left);
+        let Chunk { records, end, last_key } = select(view, &range, scan, left);
         let has_values = scan.content != Content::KeysOnly;
+        let in_memory = records
+            .iter()
+            .map(|it| if has_values { it.inline_entry() } else { Some(it.without_value()) });
         let loaded;
-        if has_values && records.iter().any(|record| record.is_stored()) {
-            let unloaded = Unloaded::records(records.into_iter().cloned().collect());
-            loaded = handle.load(unloaded).await?;
-            records = loaded.iter().collect();
-        }
-        let entries =
-            records.iter().map(|it| if has_values { it.entry() } else { it.without_value() });
+        let entries = match in_memory.collect::<Option<Vec<_>>>() {
+            Some(entries) => entries,
+            None => {
+                let unloaded = Unloaded::records(records.iter().copied().cloned().collect());
+                loaded = handle.load(unloaded).await?;
+                loaded.entries().collect()
+            }
+        };
+        let entries = entries.into_iter();
         let head = (view.revision(), end, client.level);
         match client.socket.append(|out| encode_scan_entries(out, request_id, head, entries)) {
             Ok(()) => client.socket.flush(),

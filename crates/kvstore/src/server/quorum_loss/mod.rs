@@ -19,7 +19,7 @@ use raft::storage::{
 use super::error::ServeError;
 use super::layout::Layout;
 use crate::config::{Config, FullConfig};
-use crate::service::member_number;
+use crate::service::{Machine, member_number};
 use crate::store::{Revision, Store, StoreLimits};
 
 pub use self::first_revision::{FirstRevision, FirstRevisionError, long_revision_warning};
@@ -30,8 +30,8 @@ pub use self::restore::{
     restore_member, restore_with_history,
 };
 
-fn choose_gap(saved: Revision, min_revision: Option<u64>) -> Result<Gap<Store>, NewClusterError> {
-    Ok(Gap { entries: FirstRevision::Clock(min_revision).gap(saved.0)?, skip: Store::skip_ahead })
+fn choose_gap(saved: Revision, min_revision: Option<u64>) -> Result<Gap<Machine>, NewClusterError> {
+    Ok(Gap { entries: FirstRevision::Clock(min_revision).gap(saved.0)?, skip: Machine::skip_ahead })
 }
 
 /// A new cluster that was made out of a directory and does not count yet.
@@ -106,14 +106,14 @@ fn prepare(
     let disk = wal::RealDisk::open(directory).map_err(failed)?;
     let options = offline_log_options(config)?;
     let drawn = getrandom::u64().map_err(ServeError::from)?;
-    let empty = || Store::new(StoreLimits::default());
+    let empty = || Machine::new(Store::new(StoreLimits::default()));
     let recovery = QuorumLossRecovery::prepare_numbered(
         disk,
         (wanted, number),
         &options,
         empty,
         || Incarnation(drawn),
-        |store: &Store| choose_gap(store.revision(), min_revision),
+        |machine: &Machine| choose_gap(machine.store().revision(), min_revision),
     );
     match recovery.and_then(|recovery| refuse_stateless(recovery, directory)) {
         Ok(recovery) => Ok(Recovery { recovery, directory: directory.clone() }),

@@ -9,7 +9,7 @@ use crate::store::range::{KeyRange, Keys};
 use crate::store::record::Record;
 use crate::store::reply::Revision;
 use crate::store::tree::Tree;
-use crate::store::value::{HasValues, Unloaded, set_values_of};
+use crate::store::value::{FetchedValues, HasValues, Unloaded, set_values_of};
 use crate::store::version::{HistoryPage, HistoryPosition, PageBudget};
 use crate::store::view::ScannedKey;
 use crate::store::watch::WatchFilter;
@@ -120,7 +120,7 @@ impl Keyspace {
 }
 
 impl HasValues for HistoryPage {
-    fn set_values(&mut self, loaded: Vec<(usize, Record)>) {
+    fn set_values(&mut self, loaded: FetchedValues) {
         set_values_of(self.changes.iter_mut().map(|(version, _)| version), loaded);
     }
 }

@@ -74,7 +74,7 @@ pub use self::import::ImportedState;
 pub use self::load::{SnapshotCounter, SnapshotLoader, SnapshotSummary};
 use super::digest::Coverage;
 use super::history::History;
-use super::record::Record;
+use super::record::{LoadedRecord, Record};
 use super::reply::{EntryRef, KeyState, Revision};
 use super::session::SessionRecord;
 use super::value::{LoadError, in_memory};
@@ -264,7 +264,7 @@ type Values<'a, E> = (Option<&'a CheckpointFiles>, fn(LoadError) -> E);
 
 /// A record whose value is still stored was preceded by a reference.
 fn shown(record: &Record) -> EntryRef<'_> {
-    if record.is_stored() { record.without_value() } else { record.entry() }
+    record.inline_entry().unwrap_or_else(|| record.without_value())
 }
 
 /// Encodes records, and hands them to a sink.
@@ -340,7 +340,7 @@ impl<E, S: FnMut(&[u8]) -> Result<(), E>> RecordWriter<S> {
     ) -> Result<Cow<'r, Record>, E> {
         match record.stored().zip(files).and_then(|(value, files)| files.reference(value)) {
             Some(reference) => self.write(REFERENCE, &reference).map(|()| Cow::Borrowed(record)),
-            None => record.load().map_err(not_loaded),
+            None => record.load().map(LoadedRecord::into_record).map_err(not_loaded),
         }
     }
 

@@ -58,7 +58,7 @@ fn describe(result: &BlockResult<'_>) -> Vec<String> {
             let found = seen.select(&Selector::new(all()), &mut Work::unlimited()).unwrap();
             assert_eq!(seen.count(&all(), &mut Work::unlimited()), Ok(found.count));
             let text =
-                found.records.iter().flat_map(|it| [it.entry().key, it.entry().value].concat());
+                found.records.iter().flat_map(|it| [it.key(), it.expect_entry().value].concat());
             format!("{revision} {changed} {}", String::from_utf8(text.collect()).unwrap())
         }
     };

@@ -77,7 +77,7 @@ proptest! {
             let revision = Revision(view.revision().0.saturating_sub(age).max(1));
             let reading = view.reading(Some(revision)).unwrap();
             let found = reading.select(&selector, &mut Work::unlimited()).unwrap();
-            let entries: Vec<_> = found.records.iter().map(Record::entry).collect();
+            let entries: Vec<_> = found.records.iter().map(Record::expect_entry).collect();
             let past = view.clone().at(revision).unwrap();
             prop_assert_eq!((entries, found.has_more, found.count), expected(&past, &selector));
         }

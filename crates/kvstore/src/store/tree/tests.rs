@@ -25,7 +25,7 @@ fn set(tree: &mut Tree, key: &[u8], value: u8) {
 }
 
 fn pair(record: &Record) -> (Vec<u8>, u8) {
-    (record.key().to_vec(), record.entry().value[0])
+    (record.key().to_vec(), record.expect_entry().value[0])
 }
 
 /// What must hold of a node and all below it; returns how deep its leaves lie.

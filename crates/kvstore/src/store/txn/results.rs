@@ -8,10 +8,10 @@ use super::{OperationResult, ResultsPage, ResultsPosition, Transaction, TxnOpera
 use crate::store::action::Rejection;
 use crate::store::keyspace::Keyspace;
 use crate::store::reply::Revision;
-use crate::store::value::{HasValues, Unloaded, WantedValues, set_values_of};
+use crate::store::value::{FetchedValues, HasValues, Unloaded, WantedValues, set_values_of};
 use crate::store::version::PageBudget;
 use crate::store::view::{ScannedKey, View};
-use crate::store::{Content, Order, Record};
+use crate::store::{Content, Order};
 use bytes::Bytes;
 
 impl View {
@@ -65,7 +65,7 @@ impl View {
 }
 
 impl HasValues for ResultsPage {
-    fn set_values(&mut self, loaded: Vec<(usize, Record)>) {
+    fn set_values(&mut self, loaded: FetchedValues) {
         let versions = self.results.iter_mut().flat_map(|result| match result {
             OperationResult::Keys { entries, .. } => entries.as_mut_slice(),
             OperationResult::Set(..) => &mut [],
