@@ -63,6 +63,7 @@ mod signals;
 mod snapshot;
 mod staged_file;
 mod text_lines;
+mod version;
 mod wal;
 
 use std::io::Write;
@@ -127,7 +128,7 @@ fn run(cli: Cli) -> Result<(), Failure> {
         Command::Etcd(_) => Err(Failure::usage("kvctl's options do not apply to `kvctl etcd`")
             .hint("start the line with `kvctl etcd`; to list its flags, run: kvctl etcd --help")),
         Command::Help(args) => print(&help::explain(&args.topic)?),
-        Command::Version => print(&commands::version()),
+        Command::Version => print(&version::text()),
         Command::Completions(args) => print(&completion::script(&args.shell)?),
         Command::Man(args) => help::write_pages(&args.directory),
         Command::Backup(args) => backup::run(&global, args.command),

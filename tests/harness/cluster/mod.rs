@@ -173,6 +173,11 @@ impl Cluster {
         program.clone_into(&mut self.program);
     }
 
+    /// The program with which servers are started, and commands run.
+    pub fn program(&self) -> &str {
+        &self.program
+    }
+
     /// Sets an environment variable for all later calls of [`Cluster::kvctl`].
     pub fn set_variable(&mut self, name: &'static str, value: &str) {
         self.variables.insert(name, value.to_owned());

@@ -1,6 +1,8 @@
 //! A server of a cluster under test: its place on the disk and on the network, and the process that
 //! runs it at the moment.
 
+use std::collections::BTreeSet;
+use std::ffi::OsString;
 use std::net::SocketAddrV4;
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
@@ -27,6 +29,7 @@ pub struct Server {
     /// Where it asks to be taken in; none for a server of the configuration file.
     join: Vec<SocketAddrV4>,
     has_config: bool,
+    level_hold: Option<u32>,
     /// The relay through which others reach it.
     behind: Option<Proxy>,
     process: Option<Child>,
@@ -43,6 +46,7 @@ impl Server {
             data,
             join: Vec::new(),
             has_config: true,
+            level_hold: None,
             behind: None,
             process: None,
             event_stream: Vec::new(),
@@ -72,6 +76,11 @@ impl Server {
     pub(super) fn relocate(&mut self, address: SocketAddrV4) {
         assert!(self.process.is_none(), "{} runs", self.id);
         self.address = address;
+    }
+
+    /// Sets or releases its hold on the feature level, from its next start on.
+    pub fn hold_level(&mut self, level: Option<u32>) {
+        self.level_hold = level;
     }
 
     /// The relay in front of it.
@@ -146,6 +155,13 @@ impl Server {
         text
     }
 
+    /// The names of its value files.
+    pub fn value_files(&self) -> BTreeSet<OsString> {
+        let entries = std::fs::read_dir(self.data.join("snapshots")).into_iter().flatten();
+        let names = entries.flatten().map(|entry| entry.file_name());
+        names.filter(|name| name.as_encoded_bytes().ends_with(b".data")).collect()
+    }
+
     /// Starts the process.
     ///
     /// # Panics
@@ -154,6 +170,7 @@ impl Server {
         assert!(self.process.is_none(), "{} runs already", self.id);
         let mut command = clean_command(program);
         command.args(["serve", "--id", &self.id]);
+        command.envs(self.level_hold.map(|level| ("KVCTL_HOLD_FEATURE_LEVEL", level.to_string())));
         if self.has_config
             && let Some(config) = self.config_file(config)
         {

@@ -2,6 +2,7 @@
 //! manual.
 
 mod config;
+mod level_hold;
 mod logs;
 mod metrics;
 mod reclaim;

@@ -64,6 +64,11 @@ fn status_shows_details_differences_and_why_a_server_is_unreachable() {
     let is_complete = |it: &Value| it["lag"] == 0 && it["disk_free_bytes"].as_u64() > Some(0);
     let server = eventually("details", LIMIT, || member(&cluster, &id).filter(is_complete));
     assert_eq!(server["version"], env!("CARGO_PKG_VERSION"));
+    let version = cluster.kvctl(&["version"]).stdout;
+    let commit = version.lines().find_map(|line| line.strip_prefix("commit "));
+    assert_eq!(server["build_commit"].as_str(), commit);
+    let metrics = verify::http::Gateway { address: http }.get("/metrics").1;
+    assert!(metrics.contains(&format!("commit=\"{}\"", commit.unwrap_or_default())));
     assert_eq!(server["name"], id);
     assert_eq!(server["http"], format!("http://{http}"));
     assert_eq!((&server["writes_refused"], &server["error"]), (&Value::Null, &Value::Null));

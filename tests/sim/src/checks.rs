@@ -341,13 +341,15 @@ impl Checks {
     }
 
     /// How often each case of levels, transactions and history came about.
-    pub(super) fn store_counts(&self) -> [(&'static str, u64); 33] {
+    pub(super) fn store_counts(&self) -> [(&'static str, u64); 35] {
         let (Checks { levels, past, retention, .. }, model) = (self, self.model.counts);
         [
             ("store_follows_the_model", model.commands),
             ("upgrade", self.upgrades),
             ("no_command_above_a_member", levels.members_checked),
             ("level_waits_for_a_learner", levels.held_by_learners),
+            ("level_is_held", levels.held),
+            ("hold_joins_after_the_raise", levels.held_too_late),
             ("level_raised_after_writes", model.raises_after_writes),
             ("level_too_low", self.level_refusals),
             ("old_server_is_not_let_in", self.old_servers_refused),

@@ -184,7 +184,7 @@ impl World {
         hello: &PeerHello,
         version: u16,
     ) -> Result<Option<(PeerSession, Welcome)>, Broken> {
-        let Some((host, peer_epochs, _)) = self.servers[server].local_and_peers() else {
+        let Some((host, peer_epochs, known_peers)) = self.servers[server].local_and_peers() else {
             return Ok(None);
         };
         let caller = host.check_hello(peer_epochs, hello);
@@ -200,7 +200,7 @@ impl World {
             Err(_) => return Ok(None),
         };
         let mut bytes = BytesMut::new();
-        let welcome = host.welcome(version);
+        let welcome = known_peers.welcome_to_peer(&host, version);
         frame::encode(&mut bytes, 0, &welcome, HANDSHAKE_FRAME_BYTES_MAX).expect("it is short");
         let frame = frame::decode(&mut bytes, HANDSHAKE_FRAME_BYTES_MAX).ok().flatten();
         match frame.and_then(|frame| Answer::decode(frame.kind, &frame.body).ok()) {

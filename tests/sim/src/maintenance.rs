@@ -1,7 +1,8 @@
 //! Feature levels and compaction: which servers run the older program and when they are upgraded,
 //! what leaders propose by themselves, and that both come to an end.
 //!
-//! An old server is this program without [`Maintenance`], speaking protocol version 3.
+//! An old server is this program without [`Maintenance`], speaking protocol version 3. A server
+//! that holds the level does so from its first start, until a restart after its upgrade.
 
 use std::time::Duration;
 
@@ -10,6 +11,7 @@ use kvstore::store::command::{Body, Decoded, EncodedBody, EncodedCommand, level_
 use kvstore::store::{Action, Extension, FeatureLevel, LeaseCheckpoint};
 use raft::driver::Input;
 use raft::node::{Change, Member};
+use wal::sim_disk::Random;
 
 use crate::check::leases::Proposal;
 use crate::check::{Broken, quota};
@@ -25,7 +27,15 @@ use super::world::World;
 /// A cluster at rest raises its level and compacts within so long, beside the age limit.
 const MAINTENANCE_MAX: u64 = 20 * SECOND;
 
-/// Gives some servers the older program, and a moment for their upgrade.
+/// Lets one or two servers hold the feature level in some of the runs with an upgrade.
+pub(super) fn plan_holds(plan: &mut Plan, rng: &mut Random) {
+    if plan.store.upgraded_by != NEVER && rng.permille(400) {
+        let [one, other] = [(); 2].map(|()| 1 << rng.below(plan.servers as u64));
+        plan.store.holding_servers = one | other;
+    }
+}
+
+/// Gives some servers the older program or a hold, and the moments at which they lose them.
 pub(super) fn plan_upgrades(
     plan: &Plan,
     rng: &RngStreams,
@@ -34,6 +44,13 @@ pub(super) fn plan_upgrades(
 ) {
     for server in servers {
         server.is_old = plan.store.old_servers & (1 << server.number) != 0;
+        server.is_holding = plan.store.holding_servers & (1 << server.number) != 0;
+        if server.is_holding && plan.store.upgraded_by != NEVER {
+            // Founders are upgraded in the first half of this time.
+            let (mut rng, end) =
+                (rng.single(Single::Upgrade, [server.number as u64, 1, 0]), plan.store.upgraded_by);
+            agenda.plan(Moment(rng.between(end / 2, end)), Happening::Upgrade(server.number));
+        }
         if server.is_old && plan.store.upgraded_by != NEVER {
             // Founders come first, so that the last old member is often a learner.
             let half = plan.store.upgraded_by / 2;
@@ -45,15 +62,19 @@ pub(super) fn plan_upgrades(
 }
 
 impl World {
-    /// An operator restarts a server with the newer program.
+    /// An operator restarts a server with the newer program, or else without its hold.
     pub(super) fn upgrade(&mut self, server: usize) -> Result<(), Broken> {
         if self.has_no_faults {
             return Ok(());
         }
         let now = self.now();
-        self.trace.tell(now, || format!("s{} is upgraded", server + 1));
-        self.checks.upgrades += 1;
-        self.servers[server].is_old = false;
+        if std::mem::take(&mut self.servers[server].is_old) {
+            self.trace.tell(now, || format!("s{} is upgraded", server + 1));
+            self.checks.upgrades += 1;
+        } else {
+            self.trace.tell(now, || format!("s{} releases its hold", server + 1));
+            self.servers[server].is_holding = false;
+        }
         if self.servers[server].is_up() { self.kill(server) } else { Ok(()) }
     }
 
@@ -107,10 +128,25 @@ impl World {
                 checks.switches.judge(is_kept)?;
             }
         }
+        let is_raise = |action| matches!(action, Action::RaiseLevel(_));
+        let raises =
+            proposals.iter().filter_map(command_of).filter_map(leader_action).any(is_raise);
         if !proposals.is_empty() {
             process.inbox.splice(..0, proposals);
         }
-        self.check_members(server)
+        self.check_members(server)?;
+        self.check_holds(server, raises)
+    }
+
+    fn check_holds(&mut self, leader: usize, raises: bool) -> Result<(), Broken> {
+        let World { servers, checks, plan, .. } = self;
+        let has_holds = plan.store.holding_servers != 0;
+        let Some(process) = servers[leader].process.as_ref().filter(|_| has_holds) else {
+            return Ok(());
+        };
+        let is_holding = |member: &Member| servers[number_of(member.id)].is_holding;
+        let at = (process.node(), process.level());
+        checks.switches.judge(checks.levels.check_holds(at, raises, is_holding))
     }
 
     fn check_members(&mut self, leader: usize) -> Result<(), Broken> {
@@ -165,12 +201,13 @@ impl World {
             // A member that is gone holds the level down as an old one does.
             let announces = |member: Member| {
                 let server = &self.servers[number_of(member.id)];
-                !server.is_old && server.node().is_some_and(|node| node.me() == member)
+                !(server.is_old || server.is_holding)
+                    && server.node().is_some_and(|node| node.me() == member)
             };
             if !announces(node.me()) || !node.configuration().members().all(announces) {
                 return Ok(());
             }
-            let what = format!("{} leads at level 0, and no member is old", node.me());
+            let what = format!("{} leads at level 0, and no member is old or holds it", node.me());
             return Err(Broken::new("the level rises", what));
         };
         let (limits, kept) = (self.plan.store, store.revision().0 - size.compacted.0);

@@ -58,6 +58,8 @@ pub(super) struct StorePlan {
     pub(super) old_servers: u64,
     /// Each of them is upgraded before this moment.
     pub(super) upgraded_by: u64,
+    /// The servers that hold the feature level at 0 until a further restart, a bit for each.
+    pub(super) holding_servers: u64,
     /// The operator adds old servers that wait as learners.
     pub(super) adds_old_learners: bool,
     /// So many of a thousand requests are transactions, reads of the past or compactions.
@@ -103,6 +105,7 @@ impl StorePlan {
         StorePlan {
             old_servers,
             upgraded_by,
+            holding_servers: 0,
             adds_old_learners: upgraded_by != NEVER && rng.permille(500),
             requests_permille: if is_small { 600 } else { rng.pick(&[100, 300, 500]) },
             live_bytes_max: if is_small { small } else { large },
@@ -376,6 +379,7 @@ impl Plan {
         plan.disk.switch_permille = rng.pick(&[0, 0, 0, 0, 10, 300]);
         plan_alarms(&mut plan, rng);
         plan.values = super::stored_values::draw_options(rng);
+        super::maintenance::plan_holds(&mut plan, rng);
         plan.turn_off(allowed);
         plan
     }

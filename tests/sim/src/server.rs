@@ -70,6 +70,8 @@ pub(super) struct Server {
     pub(super) joins: bool,
     /// It runs the older program, which has level 0.
     pub(super) is_old: bool,
+    /// It holds the feature level at 0, unless it is old.
+    pub(super) is_holding: bool,
     address: String,
     /// The servers that found the cluster, as its configuration file says.
     initial_servers: Vec<ServerAddr>,
@@ -266,6 +268,7 @@ impl Server {
             has_entered: false,
             joins,
             is_old: false,
+            is_holding: false,
             address: address(number),
             initial_servers: Vec::new(),
             join_targets: Vec::new(),
@@ -387,7 +390,7 @@ impl Server {
         self.busy_until = now;
         self.clock.show(now);
         let Member { id, incarnation } = self.member();
-        self.known_peers = KnownPeers::default();
+        self.known_peers = KnownPeers::with_hold(self.is_holding.then_some(FeatureLevel::BASE));
         self.initial_servers = if self.joins { Vec::new() } else { initial_servers.to_vec() };
         self.join_targets = Vec::new();
         // An empty directory draws who it is, and every one a nonce for this start.

@@ -6,6 +6,7 @@ use std::ffi::OsStr;
 
 use clap::error::{ContextKind, ContextValue, Error};
 use clap::{Arg, Command, ValueEnum};
+use kvstore::store::FeatureLevel;
 
 use super::command_line::CommandLine;
 use super::target::{Target, target_of};
@@ -14,6 +15,24 @@ use crate::output::Format;
 /// The value of a variable, unless it is empty.
 pub(crate) fn set(name: &str) -> Option<std::ffi::OsString> {
     std::env::var_os(name).filter(|value| !value.is_empty())
+}
+
+/// Sets the feature level at which a server holds its cluster. It has no option and no key in the
+/// configuration, because the previous release would refuse to start with those.
+pub(crate) const LEVEL_HOLD: &str = "KVCTL_HOLD_FEATURE_LEVEL";
+
+/// The value of [`LEVEL_HOLD`]. The error says what is wrong with it.
+pub(crate) fn level_hold() -> Result<Option<FeatureLevel>, String> {
+    let Some(value) = set(LEVEL_HOLD) else { return Ok(None) };
+    let level = value.to_str().and_then(|text| text.trim().parse().ok()).map(FeatureLevel);
+    // A higher level would hold nothing, which the operator would notice too late.
+    level.filter(|level| *level <= FeatureLevel::SUPPORTED).map(Some).ok_or_else(|| {
+        format!(
+            "{LEVEL_HOLD} must be a number from 0 to {}, not {value:?}\nhint: use the feature \
+             level that `kvctl status` shows",
+            FeatureLevel::SUPPORTED
+        )
+    })
 }
 
 /// The parser without the variables that do not count for this line.

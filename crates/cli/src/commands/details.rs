@@ -5,7 +5,7 @@ use std::time::Duration;
 use kvstore::Client;
 use kvstore::client::{ClusterStatus, ServerCondition, ServerStatus};
 use kvstore::wire::details::{DetailReport, WriteRefusal};
-use kvstore::wire::response::StatusReport;
+use kvstore::wire::response::{ServerRole, StatusReport};
 
 use super::each_server::ask_each;
 
@@ -40,6 +40,11 @@ impl ServerDetails {
 
     pub(super) fn details(&self) -> Option<&DetailReport> {
         self.details.as_ref().ok()?.as_ref()
+    }
+
+    pub(super) fn is_member(&self) -> bool {
+        self.report()
+            .is_some_and(|it| !matches!(it.role, ServerRole::Joining | ServerRole::Removed))
     }
 
     /// Why it refuses writes. Earlier releases have no quota, and report a full disk as a warning.

@@ -143,7 +143,7 @@ async fn run(
         Command::Help(args) => {
             context.print(&context.invocation().typed(&help::explain(&args.topic)?))
         }
-        Command::Version => context.print(&version()),
+        Command::Version => context.print(&crate::version::text()),
         Command::Lock(_) | Command::Elect(_) => {
             Err(Failure::usage("lock and elect are not available in the interactive shell")
                 .verbatim(format!(
@@ -166,11 +166,4 @@ async fn run(
             Err(Failure::usage(what).hint("list the available commands: kvctl help"))
         }
     }
-}
-
-/// What `kvctl version` prints.
-pub(crate) fn version() -> String {
-    let protocol = kvstore::wire::handshake::VersionRange::OURS;
-    let level = kvstore::store::FeatureLevel::SUPPORTED;
-    format!("kvctl {}\nprotocol {protocol}\nfeature level {level}\n", env!("CARGO_PKG_VERSION"))
 }

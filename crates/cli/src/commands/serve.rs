@@ -13,6 +13,7 @@ use kvstore::server::{
     self, EtcdData, Event, Exposure, HttpLaunch, Launch, Level, Logger, MetricsLaunch, Record,
     ServeError, TakenId, TurnRunner,
 };
+use kvstore::store::FeatureLevel;
 use raft::node::RestoreError;
 use raft::storage::DataDirError;
 use rustix::process::{Pid, getppid};
@@ -23,7 +24,7 @@ use super::event_writer::{EventWriter, Reword};
 use super::readiness;
 use super::service_manager::ServiceManager;
 pub(crate) use super::service_manager::StartedWhen;
-use crate::args::{Global, LogFormat, ServeArgs};
+use crate::args::{Global, LogFormat, ServeArgs, variables};
 use crate::exit::Exit;
 use crate::failure::Failure;
 use crate::invocation::Invocation;
@@ -53,6 +54,7 @@ pub(crate) struct Server {
     pub(crate) turn_runner: Option<NewTurnRunner>,
     /// What the server tells members that still have etcd's data, as JSON.
     pub(crate) takeover: Option<String>,
+    pub(crate) level_hold: Option<FeatureLevel>,
 }
 
 /// Creates what runs the turns of a server in a demo.
@@ -86,9 +88,15 @@ pub(crate) fn run(
         started_when: StartedWhen::Listening,
         turn_runner,
         takeover: None,
+        level_hold: level_hold()?,
         args,
     };
     serve(server, early, |error| explain(error, &data, &id).typed_as(&invocation))
+}
+
+/// The feature level at which the environment tells a server to hold its cluster.
+pub(crate) fn level_hold() -> Result<Option<FeatureLevel>, Failure> {
+    variables::level_hold().map_err(|text| Failure::from_text(Exit::Usage, &text))
 }
 
 /// Runs a server until it is stopped. `explain` describes an error that ends it.
@@ -105,6 +113,11 @@ pub(crate) fn serve(
         event_writer.make_synchronous();
     }
     warnings.into_iter().for_each(|warning| logger.log(warning));
+    if let Some(level) = server.level_hold {
+        let message = format!("this server holds the feature level at {level}");
+        let record = Record::new(Level::Info, "feature-level-hold", &message);
+        logger.log(record.field("hold", u64::from(level.0)));
+    }
     let observer = Arc::new(Observer::new(&logger, started_when));
     let has_hung_up = Cell::new(false);
     let mut launch = launch(args, config, join, server.takeover);
@@ -113,6 +126,7 @@ pub(crate) fn serve(
     launch.logger = Some(logger.clone());
     (launch.layout, launch.stops_if_id_is_taken) = (server.layout, server.may_change_id);
     launch.shares_ports = server.shares_ports;
+    (launch.level_hold, launch.build_commit) = (server.level_hold, crate::version::commit());
     launch.turn_runner = server.turn_runner.map(|new| new(logger.clone(), &launch.config));
     if started_when == StartedWhen::Ready {
         let announce = Arc::clone(&observer).announcing_readiness(logger.clone());

@@ -1,6 +1,6 @@
 //! `status`: what every member of the cluster says of itself, side by side.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, IsTerminal, Write};
 use std::path::Path;
 
@@ -61,6 +61,9 @@ impl Answer for StatusAnswer<'_> {
                 writeln!(out, "{}", output::fitted(&line))?;
             }
         }
+        for line in commit_lines(&self.servers) {
+            writeln!(out, "{}", output::fitted(&line))?;
+        }
         for difference in differences(&self.servers) {
             writeln!(out, "{}", output::fitted(&difference_text(&difference)))?;
         }
@@ -86,6 +89,7 @@ impl Answer for StatusAnswer<'_> {
             "revision": self.status.revision().0,
             "feature_level": self.features.level(),
             "held_back_by": self.features.held_back_by(),
+            "feature_level_held_by": self.features.held_by(),
             "history": self.features.history_json(),
             "members": self.json_lines(),
             "differing_settings": differing.collect::<Vec<_>>(),
@@ -106,6 +110,20 @@ impl Answer for StatusAnswer<'_> {
         };
         servers.enumerate().map(add_certificates).collect()
     }
+}
+
+/// One line for each Git commit from which a server was built.
+fn commit_lines(servers: &[ServerDetails]) -> Vec<String> {
+    let mut by_commit = BTreeMap::<&str, Vec<&str>>::new();
+    for server in servers {
+        if let Some(commit) = server.details().and_then(|it| it.build_commit.as_deref()) {
+            by_commit.entry(commit).or_default().push(server.name());
+        }
+    }
+    let line = |(commit, names): (&str, Vec<&str>)| {
+        format!("built from commit {}: {}", output::visible(commit.as_bytes()), names.join(" "))
+    };
+    by_commit.into_iter().map(line).collect()
 }
 
 fn difference_text(difference: &Difference<'_>) -> String {
@@ -133,7 +151,9 @@ fn server_json(
         "snapshot": report.map(|report| report.snapshot),
         "reachable": report.is_some(),
         "feature_level_max": features.map(|features| features.supported.0),
+        "feature_level_hold": details.and_then(|details| details.level_hold).map(|level| level.0),
         "version": details.map(|details| &details.version),
+        "build_commit": details.and_then(|details| details.build_commit.as_ref()),
         "http": details.and_then(|details| details.http_url.as_ref()),
         "uptime_ms": report.map(|report| report.uptime_ms),
         "lag": status_table::lag(server, leader),
@@ -170,6 +190,7 @@ pub(crate) async fn run(context: &CommandContext) -> Result<(), Failure> {
         Features::ask(client, &status),
         Certificates::request(client, &status),
     );
+    let features = Features::new(&status, features, &servers);
     context.answer(&StatusAnswer {
         status: &status,
         servers,

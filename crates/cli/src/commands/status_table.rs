@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use kvstore::config::format_short_size;
-use kvstore::wire::response::{ServerRole, StatusReport};
+use kvstore::wire::response::StatusReport;
 
 use super::details::{ServerDetails, refusal_text};
 use crate::output::Table;
@@ -41,7 +41,7 @@ pub(super) fn complete(servers: &[ServerDetails], leader: Option<&StatusReport>)
 
 fn overview_cells(server: &ServerDetails, leader: Option<&StatusReport>) -> [Option<String>; 5] {
     let details = server.details();
-    let accepts_writes = details.is_some() && leader.is_some() && is_member(server);
+    let accepts_writes = details.is_some() && leader.is_some() && server.is_member();
     let refusal = server.write_refusal().map(|refusal| refusal_text(&refusal));
     [
         details.map(|it| it.version.clone()),
@@ -76,14 +76,10 @@ fn row(
     first.into_iter().chain(rest).map(|cell| cell.unwrap_or_else(|| "-".to_owned())).collect()
 }
 
-fn is_member(server: &ServerDetails) -> bool {
-    server.report().is_some_and(|it| !matches!(it.role, ServerRole::Joining | ServerRole::Removed))
-}
-
 /// The number of entries that the leader has committed and this member has not applied.
 pub(super) fn lag(server: &ServerDetails, leader: Option<&StatusReport>) -> Option<u64> {
     let (report, leader) = server.report().zip(leader)?;
-    let is_comparable = is_member(server) && report.cluster_id == leader.cluster_id;
+    let is_comparable = server.is_member() && report.cluster_id == leader.cluster_id;
     is_comparable.then(|| leader.commit.saturating_sub(report.applied))
 }
 

@@ -1,7 +1,6 @@
 //! The output of `--help` and `--version`.
 
 use super::flags::{FORMERLY_EXPERIMENTAL, Group, HONORED, IGNORED, REFUSED};
-use crate::commands;
 
 const INTRODUCTION: &str = "\
 Run a kvctl server with etcd's flags
@@ -50,6 +49,6 @@ pub(super) fn help() -> String {
 
 /// Tools parse the first line.
 pub(super) fn version() -> String {
-    let (etcd, ours) = (kvhttp::ETCD_VERSION, commands::version());
+    let (etcd, ours) = (kvhttp::ETCD_VERSION, crate::version::text());
     format!("etcd Version: {etcd}\nThis is not etcd, but a compatible server:\n{ours}")
 }

@@ -2,7 +2,7 @@
 //!
 //! The server knows nothing of it. This module translates etcd's settings to the text of a
 //! configuration file, and starts the server as `kvctl serve` does. It reads no `kv.toml`, and no
-//! `KVCTL_*` variable except `KVCTL_IO_THREADS`.
+//! `KVCTL_*` variable except `KVCTL_IO_THREADS` and `KVCTL_HOLD_FEATURE_LEVEL`.
 //!
 //! 1. `flags` lists every flag as honored, ignored or refused.
 //! 2. `arguments` and `config_file` read the `settings`, and `policy` decides which of them count.
@@ -125,6 +125,7 @@ fn start(flags: Settings) -> Result<(), Failure> {
     let mut warnings = Vec::new();
     let variables = Variables::new(std::env::vars_os());
     let settings = policy::effective(flags.clone(), &variables, &mut warnings)?;
+    let level_hold = serve::level_hold()?;
     let takeover::Outcome::Serve(takeover) = takeover::run(&settings)? else { return Ok(()) };
     let (data, failed) = (data_directory(&settings), |it| hints::directory_failure(it, &settings));
     warnings.extend(layout::finish_move(&data).map_err(failed)?);
@@ -150,6 +151,7 @@ fn start(flags: Settings) -> Result<(), Failure> {
         started_when: StartedWhen::Ready,
         turn_runner: None,
         takeover,
+        level_hold,
         args,
     };
     let mut is_id_taken = false;

@@ -19,6 +19,7 @@ pub(super) fn encode(out: &mut Families<'_>, metrics: &ServerMetrics) -> fmt::Re
         ("cluster", metrics.cluster.clone()),
         ("server", metrics.server.clone()),
         ("version", env!("CARGO_PKG_VERSION").to_owned()),
+        ("commit", metrics.build_commit.unwrap_or_default().to_owned()),
     ];
     out.many("kvctl_build_info", "The identity of this server. Always 1.", [(labels, Gauge(1))])?;
     etcd_identity(out, metrics)?;

@@ -346,11 +346,12 @@ fn compaction_to_size(store: &Store, bytes_max: u64) -> Option<Action> {
     })
 }
 
-/// The highest level that every member supports, learners included, if the cluster is below that
-/// level and may be raised now.
+/// The highest level that every member supports and allows, learners included, if the cluster is
+/// below that level and may be raised now.
 fn next_level(state: &LeaderState<'_>) -> Option<FeatureLevel> {
     let LeaderState { node, store, peers, .. } = state;
-    let mut higher = (store.level().0 + 1..=FeatureLevel::SUPPORTED.0).rev().map(FeatureLevel);
+    let higher = (store.level().0 + 1..=FeatureLevel::SUPPORTED.0).rev().map(FeatureLevel);
+    let mut higher = higher.filter(|level| peers.holders_below(node, *level).next().is_none());
     let level = higher.find(|level| peers.members_below(node, *level).next().is_none());
     level.filter(|_| can_raise_level(state))
 }

@@ -21,6 +21,8 @@ pub struct ServerMetrics {
     pub server: String,
     /// The name of its cluster.
     pub cluster: String,
+    /// The Git commit from which its program was built, if that is known.
+    pub build_commit: Option<&'static str>,
     /// What it has counted since its start.
     pub counters: Counters,
     /// The state of its Raft node. All zero until it belongs to a cluster.

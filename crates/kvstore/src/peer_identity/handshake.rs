@@ -8,12 +8,12 @@ use raft::storage::{DirEpoch, EpochCheck, PeerEpochs};
 
 use super::LocalServer;
 use crate::store::FeatureLevel;
-use crate::wire::PROTOCOL_VERSION_FORWARDING;
 use crate::wire::frame::{Frame, Kind, Message};
 use crate::wire::handshake::{
     Hello, PeerHello, Refused, RefusedReason, Role, VersionRange, Welcome, level_of_version,
 };
 use crate::wire::peer::Recipient;
+use crate::wire::{PROTOCOL_VERSION_FORWARDING, PROTOCOL_VERSION_LARGE};
 
 /// The other side of a connection, as its handshake named it.
 #[derive(Debug)]
@@ -27,6 +27,8 @@ pub struct PeerSession {
     /// The highest feature level that it can apply. Only a welcome says it; of a peer that has
     /// connected it is what its protocol version allows, and the dial that verifies it tells.
     pub level: FeatureLevel,
+    /// Its welcome has named this level although it can apply a higher one.
+    pub(super) hold: Option<FeatureLevel>,
     /// Its welcome has named a protocol version with forwarding.
     accepts_forwarding: bool,
     /// A dial of this server has reached the same start of it.
@@ -50,6 +52,7 @@ impl PeerSession {
             epoch,
             cluster,
             level,
+            hold: None,
             accepts_forwarding: false,
             is_verified,
             is_recorded_as_member,
@@ -264,12 +267,17 @@ impl LocalServer<'_> {
             return Err(text.to_owned());
         }
         let member = Member { id, incarnation: Incarnation(welcome.incarnation) };
+        // The commands of a level cannot be sent with a protocol version that predates it.
+        let supported = level_of_version(welcome.version);
+        // From version 6 on, only a hold makes a server name a lower level. That never excludes it,
+        // because it may not know yet that the level has already risen.
+        let is_held = welcome.version >= PROTOCOL_VERSION_LARGE && welcome.level < supported;
+        let level = if is_held { supported } else { welcome.level.min(supported) };
         let session = PeerSession {
+            hold: is_held.then_some(welcome.level),
             accepts_forwarding: welcome.version >= PROTOCOL_VERSION_FORWARDING,
             ..PeerSession::new(member, welcome.epoch.into(), welcome.cluster_id)
         };
-        // The commands of a level cannot be sent with a protocol version that predates it.
-        let level = welcome.level.min(level_of_version(welcome.version));
         self.check_level(session, level).map_err(|error| error.to_string())
     }
 

@@ -11,6 +11,7 @@ use raft::storage::{BootId, DirEpoch, EpochCheck, PeerEpochs};
 
 use super::{LocalServer, PeerSession};
 use crate::store::FeatureLevel;
+use crate::wire::handshake::Welcome;
 
 /// With so many peers reached, [`KnownPeers`] forgets those that this server has in no list.
 const REACHED_MAX: usize = 128;
@@ -35,12 +36,16 @@ struct ReachedPeer {
     address: String,
     /// The highest feature level that its program can apply.
     level: FeatureLevel,
+    /// The lower level at which it holds the cluster.
+    hold: Option<FeatureLevel>,
 }
 
 /// What a process knows of its peers beside their epochs.
 #[derive(Debug, Default)]
 pub struct KnownPeers {
     reached: BTreeMap<Member, ReachedPeer>,
+    /// The feature level at which this server holds the cluster.
+    own_hold: Option<FeatureLevel>,
     /// Where peers listen that the log does not list, or lists at an outdated address.
     learned_addresses: BTreeMap<Member, String>,
     /// An address was learned since [`take_new_addresses`](Self::take_new_addresses) was called.
@@ -82,8 +87,8 @@ impl KnownPeers {
                 }
             }
             let (boot_id, address) = (epoch.boot_id, address.to_owned());
-            self.reached
-                .insert(member, ReachedPeer { boot_id, cluster, address, level: peer.level });
+            let (level, hold) = (peer.level, peer.hold);
+            self.reached.insert(member, ReachedPeer { boot_id, cluster, address, level, hold });
         }
         Ok(check)
     }
@@ -142,6 +147,41 @@ impl KnownPeers {
         }
         self.keep_address(local, member);
         Ok(true)
+    }
+}
+
+/// Which members hold the feature level. A hold is not replicated state: a member names it in its
+/// welcome, so that leaders of earlier releases respect it too.
+impl KnownPeers {
+    /// For a server that keeps the feature level of its cluster from rising above `hold`.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_hold(hold: Option<FeatureLevel>) -> KnownPeers {
+        KnownPeers { own_hold: hold, ..KnownPeers::default() }
+    }
+
+    /// The welcome for another server. Clients get [`LocalServer::welcome`], because they avoid a
+    /// server that names a low level.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn welcome_to_peer(&self, local: &LocalServer<'_>, version: u16) -> Welcome {
+        let welcome = local.welcome(version);
+        // Earlier releases refuse a peer that names less than the level of their cluster.
+        let held = self.own_hold.map_or(welcome.level, |hold| hold.max(local.level));
+        Welcome { level: welcome.level.min(held), ..welcome }
+    }
+
+    /// The members that hold the feature level below `needed`, including this server.
+    pub(crate) fn holders_below(
+        &self,
+        node: &Node,
+        needed: FeatureLevel,
+    ) -> impl Iterator<Item = Member> {
+        node.configuration().members().filter(move |member| {
+            let of_peer = || self.reached.get(member)?.hold;
+            let hold = if *member == node.me() { self.own_hold } else { of_peer() };
+            hold.is_some_and(|hold| hold < needed)
+        })
     }
 }
 

@@ -274,3 +274,20 @@ fn a_peer_with_protocol_version_5_never_has_a_level_above_3() {
         assert_eq!(below(4).collect::<Vec<_>>(), [(s2, Some(FeatureLevel(3)))]);
     }
 }
+
+#[test]
+fn a_hold_is_announced_to_peers_and_never_excludes_its_server() {
+    let s2 = member(2, 1);
+    let node = node(&[member(1, 1), s2]);
+    let (local, mut s1) = (local(Some(&node)), S1::new());
+    let welcome_at = |level| {
+        let holder = LocalServer { me: s2, level: FeatureLevel(level), ..local };
+        KnownPeers::with_hold(Some(FeatureLevel(3))).welcome_to_peer(&holder, 6)
+    };
+    assert_eq!([0, 3, 4].map(|level| welcome_at(level).level.0), [3, 3, 4]);
+    let raised = LocalServer { level: FeatureLevel(4), ..local };
+    s1.dial(&local, &raised.check_welcome(Some(s2.id), "s2:1", &welcome_at(0)).unwrap());
+    let holders = |level| Vec::from_iter(s1.known_peers.holders_below(&node, FeatureLevel(level)));
+    assert_eq!([holders(3), holders(4)], [vec![], vec![s2]]);
+    assert_eq!(s1.known_peers.members_below(&node, FeatureLevel(4)).count(), 0);
+}

@@ -27,6 +27,8 @@ impl Server {
             differs_from: self.comparison.differs_from(&self.local),
             etcd_files: etcd_files(&self.local),
             last_term: self.local.node().map(|node| node.last().term.0),
+            build_commit: self.settings.build_commit.map(str::to_owned),
+            level_hold: self.settings.level_hold,
         }
     }
 }

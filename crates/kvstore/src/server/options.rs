@@ -13,6 +13,7 @@ use super::layout::Layout;
 use crate::config::{Config, FullConfig, HttpAddress, HttpUrl};
 use crate::frontend::{Handle, HttpFrontEnd};
 use crate::service::Machine;
+use crate::store::FeatureLevel;
 use crate::value_files::ValueOptions;
 
 /// How a server is started.
@@ -65,6 +66,10 @@ pub struct Launch {
     pub stops_if_id_is_taken: bool,
     /// Other programs may listen on the same ports, with `SO_REUSEPORT`.
     pub shares_ports: bool,
+    /// The feature level of the cluster does not rise above this one while the server is a member.
+    pub level_hold: Option<FeatureLevel>,
+    /// The Git commit from which the program was built.
+    pub build_commit: Option<&'static str>,
     /// Receives the server's handle before the server listens.
     pub on_start: Option<Box<dyn FnOnce(Handle) + Send>>,
     /// The HTTP address, if the server has one.
@@ -136,6 +141,8 @@ impl Launch {
             layout: Layout::Flat,
             stops_if_id_is_taken: false,
             shares_ports: false,
+            level_hold: None,
+            build_commit: None,
             on_start: None,
             http: None,
             metrics: None,

@@ -19,7 +19,7 @@ use crate::config::{
     socket_path,
 };
 use crate::frontend::LoginPolicy;
-use crate::store::{MemberAttributes, UrlList};
+use crate::store::{FeatureLevel, MemberAttributes, UrlList};
 use crate::value_files::ValueOptions;
 use crate::wire::handshake::Timing;
 
@@ -54,6 +54,8 @@ pub(super) struct Settings {
     pub(super) stops_if_id_is_taken: bool,
     /// Its data directory is removed when it ends.
     pub(super) is_temporary: bool,
+    pub(super) level_hold: Option<FeatureLevel>,
+    pub(super) build_commit: Option<&'static str>,
     pub(super) tick: Duration,
     pub(super) timing: Timing,
     /// The keys and values that `kvctl status` compares between servers.
@@ -102,6 +104,8 @@ impl Settings {
             layout: launch.layout,
             stops_if_id_is_taken: launch.stops_if_id_is_taken,
             is_temporary: launch.is_temporary,
+            level_hold: launch.level_hold,
+            build_commit: launch.build_commit,
             values: launch.values.unwrap_or_else(|| value_options(config)),
             disk: launch.disk.clone(),
             name: launch.name.clone(),

@@ -78,7 +78,7 @@ impl Server {
         Self {
             local: LocalMember::new(Rc::clone(&settings), data_dir),
             bootstrap: BootstrapState::default(),
-            peers: Peers::default(),
+            peers: Peers::with_hold(settings.level_hold),
             authorizer: Authorizer::new(config.tls.as_ref(), rejections.clone()),
             relocation: Relocation::default(),
             own_address: OwnAddress::default(),

@@ -110,6 +110,15 @@ pub(super) fn level_too_low(host: &impl Host, needed: FeatureLevel) -> ServiceEr
     };
     let mut causes: Vec<String> = Vec::new();
     if let Some(node) = host.node() {
+        let holders = host.known_peers().holders_below(node, needed);
+        let holders = Vec::from_iter(holders.map(|member| member.id.to_string())).join(", ");
+        if !holders.is_empty() {
+            let message = format!(
+                "this request needs feature level {needed}, but the level is held by {holders}\n\
+                 to release it, see `kvctl help upgrade`"
+            );
+            return ServiceError::not_applied(ErrorKind::Unsupported, message);
+        }
         causes.extend(host.known_peers().members_below(node, needed).map(describe));
         if causes.is_empty() {
             let inactive = node.followers().filter(|it| it.state == ProgressState::Inactive);
@@ -131,7 +140,7 @@ pub(super) fn level_too_low(host: &impl Host, needed: FeatureLevel) -> ServiceEr
 pub(super) fn size_needs_level(invalid: &Invalid, level: FeatureLevel) -> ServiceError {
     let message = format!(
         "{invalid}\nlarger ones need feature level {level}: upgrade the members that `kvctl \
-         status` lists"
+         status` lists, or release their hold"
     );
     ServiceError::not_applied(ErrorKind::TooLarge, message)
 }

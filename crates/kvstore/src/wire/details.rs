@@ -4,9 +4,11 @@
 use std::borrow::Cow;
 
 use bytes::{Bytes, BytesMut};
+use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use super::frame::{Kind, Message};
+use crate::store::FeatureLevel;
 use crate::store::codec::{self, DecodeError};
 
 /// The most items in a list of a report.
@@ -57,6 +59,13 @@ pub struct DetailReport {
     /// The term of the last entry of its log, if it has a log. A report may end before this field.
     #[serde(skip)]
     pub last_term: Option<u64>,
+    /// The Git commit from which its program was built, if that is known. A report may end before
+    /// this field.
+    #[serde(skip)]
+    pub build_commit: Option<String>,
+    /// The feature level at which it holds the cluster. A report may end before this field.
+    #[serde(skip)]
+    pub level_hold: Option<FeatureLevel>,
 }
 
 /// Why a server refuses writes. It is a name, so that clients can show reasons that are newer than
@@ -94,44 +103,48 @@ impl Message for DetailReport {
 
     fn encode_body(&self, out: &mut BytesMut) {
         codec::append(out, self);
-        // A field is written if it or a later one has a value.
-        let writes_mismatch = !self.differs_from.is_empty() || self.last_term.is_some();
-        let writes_files = self.etcd_files.is_some() || writes_mismatch;
-        if self.name.is_some() || writes_files {
-            codec::append(out, &self.name);
-        }
-        if writes_files {
-            codec::append(out, &self.etcd_files);
-        }
-        if writes_mismatch {
-            codec::append(out, &self.differs_from);
-        }
-        if self.last_term.is_some() {
-            codec::append(out, &self.last_term);
-        }
+        // An empty field is one zero byte, and is written only if a later field has a value.
+        let mut end = out.len();
+        let mut append = |write: &dyn Fn(&mut BytesMut)| {
+            let start = out.len();
+            write(out);
+            if out.get(start..) != Some(&[0]) {
+                end = out.len();
+            }
+        };
+        append(&|out| codec::append(out, &self.name));
+        append(&|out| codec::append(out, &self.etcd_files));
+        append(&|out| codec::append(out, &self.differs_from));
+        append(&|out| codec::append(out, &self.last_term));
+        append(&|out| codec::append(out, &self.build_commit));
+        append(&|out| codec::append(out, &self.level_hold));
+        out.truncate(end);
     }
 
     fn decode_body(body: &Bytes) -> Result<DetailReport, DecodeError> {
-        let (report, rest) = codec::take("DetailReport", body)?;
-        if rest.is_empty() {
-            return Ok(report);
-        }
-        let (name, rest) = codec::take("DetailReport", rest)?;
-        if rest.is_empty() {
-            return Ok(DetailReport { name, ..report });
-        }
-        let (etcd_files, rest) = codec::take("DetailReport", rest)?;
-        if rest.is_empty() {
-            return Ok(DetailReport { name, etcd_files, ..report });
-        }
-        let (ServerIds(differs_from), rest) = codec::take("DetailReport", rest)?;
-        if rest.is_empty() {
-            return Ok(DetailReport { name, etcd_files, differs_from, ..report });
-        }
-        let (last_term, _later_fields) = codec::take("DetailReport", rest)?;
-        Ok(DetailReport { name, etcd_files, differs_from, last_term, ..report })
+        let (report, mut rest) = codec::take("DetailReport", body)?;
+        // The fields are decoded in the order in which they are written here.
+        Ok(DetailReport {
+            name: take_optional(&mut rest)?,
+            etcd_files: take_optional(&mut rest)?,
+            differs_from: take_optional::<ServerIds>(&mut rest)?.0,
+            last_term: take_optional(&mut rest)?,
+            build_commit: take_optional(&mut rest)?,
+            level_hold: take_optional(&mut rest)?,
+            ..report
+        })
     }
 }
 
-#[derive(Deserialize)]
+/// Decodes the next field, which is empty if the report has ended.
+fn take_optional<T: Default + DeserializeOwned>(rest: &mut &[u8]) -> Result<T, DecodeError> {
+    if rest.is_empty() {
+        return Ok(T::default());
+    }
+    let (field, after) = codec::take("DetailReport", rest)?;
+    *rest = after;
+    Ok(field)
+}
+
+#[derive(Default, Deserialize)]
 struct ServerIds(#[serde(deserialize_with = "codec::at_most::<ITEMS_MAX, _, _>")] Vec<String>);

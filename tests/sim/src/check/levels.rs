@@ -13,6 +13,9 @@ pub(crate) struct Levels {
     pub(crate) members_checked: u64,
     /// Turns of a leader whose only old members were learners.
     pub(crate) held_by_learners: u64,
+    /// Turns of a leader with a member that holds the level, and with one that has come too late.
+    pub(crate) held: u64,
+    pub(crate) held_too_late: u64,
     pub(crate) base_snapshots: u64,
     pub(crate) history_snapshots: u64,
 }
@@ -35,6 +38,22 @@ impl Levels {
         }
         let what = format!("{} has a command of level {level}, and {old} is old", node.me());
         Err(Broken::new("no command above a member's level", what))
+    }
+
+    /// A leader at this level has made its proposals. A member with a hold may join after a raise.
+    pub(crate) fn check_holds(
+        &mut self,
+        (node, level): (&Node, FeatureLevel),
+        raises: bool,
+        is_holding: impl Fn(&Member) -> bool,
+    ) -> Result<(), Broken> {
+        let Some(holder) = node.configuration().members().find(is_holding) else { return Ok(()) };
+        *if level == FeatureLevel::BASE { &mut self.held } else { &mut self.held_too_late } += 1;
+        if !raises {
+            return Ok(());
+        }
+        let what = format!("{} proposes a higher level, and {holder} holds it", node.me());
+        Err(Broken::new("a held level does not rise", what))
     }
 
     /// A server takes a snapshot of this store, at an index where the log has this level.

@@ -36,7 +36,7 @@ use std::fmt;
 use model::Mismatch;
 
 /// The names of all invariants.
-pub const INVARIANTS: [&str; 93] = [
+pub const INVARIANTS: [&str; 94] = [
     "a checkpoint keeps the TTL",
     "a command has the model's verdict",
     "a contender gets its lock",
@@ -47,6 +47,7 @@ pub const INVARIANTS: [&str; 93] = [
     "a forwarded write is applied once",
     "a forwarded write is reported truthfully",
     "a healthy leader leads on",
+    "a held level does not rise",
     "a holder has time to reconnect",
     "a joiner gets its reserved place",
     "a leader counts entries of its own term",

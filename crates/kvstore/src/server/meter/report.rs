@@ -40,6 +40,7 @@ impl Server {
         ServerMetrics {
             server: self.local.me.id.to_string(),
             cluster: self.local.cluster.clone(),
+            build_commit: self.settings.build_commit,
             counters: self.meter.counters.clone(),
             raft: self
                 .local

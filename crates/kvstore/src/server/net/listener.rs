@@ -25,7 +25,9 @@ use crate::store::FeatureLevel;
 use crate::tls::is_tls_record;
 use crate::transport::buffered_socket::BufferedSocket;
 use crate::wire::frame::{self, Frame, FrameError, HANDSHAKE_FRAME_BYTES_MAX};
-use crate::wire::handshake::{ClusterClaim, Refused, RefusedReason, Role, level_of_version};
+use crate::wire::handshake::{
+    ClusterClaim, Refused, RefusedReason, Role, Welcome, level_of_version,
+};
 
 /// How long a connection may take to say what it is.
 const HELLO_TIMEOUT: Duration = Duration::from_secs(2);
@@ -223,7 +225,7 @@ async fn shake_hands(
             return Ok(());
         }
     };
-    let welcome = server.borrow().local.identity().welcome(version);
+    let welcome = welcome(&server.borrow(), &accepted, version);
     socket
         .append(|out| frame::encode(out, 0, &welcome, HANDSHAKE_FRAME_BYTES_MAX))
         .map_err(io::Error::other)?;
@@ -368,6 +370,16 @@ fn identify(
         }
     };
     Ok((version, accepted))
+}
+
+fn welcome(server: &Server, accepted: &Accepted, version: u16) -> Welcome {
+    let local = server.local.identity();
+    match accepted {
+        Accepted::Client(_) => local.welcome(version),
+        Accepted::Peer(_) | Accepted::Snapshots(_) => {
+            server.peers.known.welcome_to_peer(&local, version)
+        }
+    }
 }
 
 /// Whether a client means the cluster of this server.

@@ -65,6 +65,7 @@ use super::local::LocalMember;
 use crate::config::FullConfig;
 use crate::peer_identity::{KnownPeers, SILENCE_MAX};
 use crate::service::{ForwardMessage, SendError};
+use crate::store::FeatureLevel;
 use crate::transport::buffered_socket::BufferedSocket;
 use crate::wire::response::LeaderHint;
 
@@ -96,6 +97,11 @@ pub(super) struct Peers {
 }
 
 impl Peers {
+    /// See [`KnownPeers::with_hold`].
+    pub(super) fn with_hold(hold: Option<FeatureLevel>) -> Peers {
+        Peers { known: KnownPeers::with_hold(hold), ..Peers::default() }
+    }
+
     /// There may be other servers to connect to than before.
     pub(super) fn on_members_changed(&self) {
         self.members_changed.notify_one();

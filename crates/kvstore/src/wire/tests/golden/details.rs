@@ -3,6 +3,7 @@
 use bytes::BytesMut;
 
 use super::{Golden, encoded};
+use crate::store::FeatureLevel;
 use crate::wire::details::{DetailReport, Details, WriteRefusal};
 use crate::wire::frame::Message;
 
@@ -19,6 +20,8 @@ fn report(refusal: WriteRefusal) -> DetailReport {
         etcd_files: None,
         differs_from: Vec::new(),
         last_term: None,
+        build_commit: None,
+        level_hold: None,
     }
 }
 
@@ -31,6 +34,7 @@ pub(super) fn add(golden: &mut Golden) {
     let bytes = encoded(1, &request);
     golden.add_frame("details/request", &bytes, &request, |it| Details::decode_body(&it.body));
     let differs_from = vec!["s2".to_owned()];
+    let (build_commit, level_hold) = (Some("0123abcd".to_owned()), Some(FeatureLevel(0)));
     for (name, report) in [
         ("details/report/empty", DetailReport::default()),
         ("details/report/disk-full", report(WriteRefusal::DISK_FULL)),
@@ -38,6 +42,8 @@ pub(super) fn add(golden: &mut Golden) {
         ("details/report/named", named_report()),
         ("details/report/mismatch", DetailReport { differs_from, ..DetailReport::default() }),
         ("details/report/term", DetailReport { last_term: Some(7), ..DetailReport::default() }),
+        ("details/report/commit", DetailReport { build_commit, ..DetailReport::default() }),
+        ("details/report/hold", DetailReport { level_hold, ..DetailReport::default() }),
     ] {
         let bytes = encoded(1, &report);
         golden.add_frame(name, &bytes, &report, |it| DetailReport::decode_body(&it.body));
@@ -51,11 +57,11 @@ fn a_report_may_have_later_fields_but_must_not_be_truncated() {
     for length in 0..body.len() {
         assert!(DetailReport::decode_body(&body.clone().freeze().slice(..length)).is_err());
     }
-    body.extend_from_slice(b"\0\0\0\0later");
+    body.extend_from_slice(b"\0\0\0\0\0\0later");
     assert_eq!(DetailReport::decode_body(&body.split().freeze()), Ok(report));
     named_report().encode_body(&mut body);
     assert!(DetailReport::decode_body(&body.clone().freeze().slice(..body.len() - 1)).is_err());
-    body.extend_from_slice(b"\x01\x01d\0\0later");
+    body.extend_from_slice(b"\x01\x01d\0\0\0\0later");
     let with_files = DetailReport { etcd_files: Some("d".to_owned()), ..named_report() };
     assert_eq!(DetailReport::decode_body(&body.freeze()), Ok(with_files));
 }

@@ -1,0 +1,17 @@
+//! Identifies this build of the program.
+
+use kvstore::store::FeatureLevel;
+use kvstore::wire::handshake::VersionRange;
+
+/// The Git commit from which it was built, if `build.rs` has found one.
+pub(crate) fn commit() -> Option<&'static str> {
+    Some(env!("KVCTL_BUILD_COMMIT")).filter(|commit| !commit.is_empty())
+}
+
+/// What `kvctl version` prints. Scripts parse it, so a new line goes at the end.
+pub(crate) fn text() -> String {
+    let (version, protocol) = (env!("CARGO_PKG_VERSION"), VersionRange::OURS);
+    let level = FeatureLevel::SUPPORTED;
+    let commit = commit().map(|commit| format!("commit {commit}\n")).unwrap_or_default();
+    format!("kvctl {version}\nprotocol {protocol}\nfeature level {level}\n{commit}")
+}
