@@ -3,9 +3,9 @@
 # its description in `.ci/run --list`. Each stage builds what it needs, so it can run alone.
 
 # The releases that introduced a format or a protocol, the newest first.
-RELEASES=(3e2dbf6c 2da1591 45441be)
+RELEASES=(56426cb5 3e2dbf6c 2da1591 45441be)
 # The releases that added to the Rust API, the newest first.
-API_RELEASES=(b9ffe323 "${RELEASES[@]}")
+API_RELEASES=(56426cb5 b9ffe323 3e2dbf6c 2da1591 45441be)
 SEED_STAGES=(seeds-{1..5})
 BUG_STAGES=(bugs-{1..8})
 # A stage should take at most 20 minutes on two cores. It is killed after an hour.
@@ -254,7 +254,7 @@ stage_release_build() {
     "$DEBUG/compat" build "${RELEASES[0]}"
 }
 
-# Upgrades a running cluster from the newest release.
+# Upgrades a running cluster from the newest release, and undoes an upgrade with a held level.
 stage_upgrade() { run_upgrade "${RELEASES[0]}"; }
 
 run_upgrade() {

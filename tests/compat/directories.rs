@@ -59,4 +59,8 @@ kept! {
     reservations_keep_their_ids_and_can_be_claimed "reservations"
     a_cluster_that_was_restored_from_etcd_continues "converted"
     a_backup_of_etcdctl_can_be_restored "etcdctl-backup"
+    values_are_read_from_the_files_of_a_checkpoint "value-files"
+    a_member_that_was_taken_over_from_etcd_continues "taken-over"
+    an_archive_can_be_restored_and_continued "archive"
+    an_encrypted_archive_can_be_restored_and_continued "encrypted-archive"
 }

@@ -15,6 +15,7 @@ mod errors;
 #[allow(unused_must_use, reason = "the released program discards tickets, which now warns")]
 mod log;
 mod log_errors;
+mod recovery;
 mod renamed;
 mod reports;
 

@@ -5,6 +5,7 @@
 //! questions about them, [`replay`] asks the same of another program, and [`upgrade`] exchanges one
 //! running server after the other.
 
+mod archive;
 mod etcd_load;
 pub mod features;
 pub mod history;
@@ -14,6 +15,8 @@ pub mod program;
 pub mod record;
 mod record_etcd;
 mod record_features;
+mod record_files;
 pub mod replay;
+mod rollback;
 pub mod traffic;
 pub mod upgrade;

@@ -9,7 +9,7 @@ use std::process::{Command, Stdio};
 use tidy::repository;
 
 /// The released commits, oldest first.
-const RELEASES: [&str; 3] = ["45441be", "2da1591", "3e2dbf6c"];
+const RELEASES: [&str; 4] = ["45441be", "2da1591", "3e2dbf6c", "56426cb5"];
 
 /// Settings that make the `dev` profile of a release as cheap to build as possible. Hashes and
 /// cryptography keep their optimization if the release names them.

@@ -18,6 +18,7 @@ use tempfile::TempDir;
 use super::kept::keep;
 use super::record_etcd as etcd;
 use super::record_features as features;
+use super::record_files as files;
 use super::replay::{ReservedCluster, STEPS, in_common, kept_at, look, play};
 use crate::cluster::{Cluster, Raw, clean_command, eventually};
 use crate::rot::flip;
@@ -37,7 +38,7 @@ pub struct Sample {
 }
 
 /// Everything that a release keeps.
-pub const SAMPLES: [Sample; 21] = [
+pub const SAMPLES: [Sample; 25] = [
     Sample { name: "alone", servers: (1, 1), make: alone },
     Sample { name: "compacted", servers: (1, 1), make: compacted },
     Sample { name: "joined", servers: (3, 4), make: joined },
@@ -59,6 +60,10 @@ pub const SAMPLES: [Sample; 21] = [
     Sample { name: "reservations", servers: (1, 2), make: etcd::reservations },
     Sample { name: "converted", servers: (1, 1), make: etcd::converted },
     Sample { name: "etcdctl-backup", servers: (1, 1), make: etcd::etcdctl_backup },
+    Sample { name: "value-files", servers: (1, 1), make: files::value_files },
+    Sample { name: "taken-over", servers: (1, 1), make: files::taken_over },
+    Sample { name: "archive", servers: (1, 1), make: files::plain_archive },
+    Sample { name: "encrypted-archive", servers: (1, 1), make: files::encrypted_archive },
 ];
 
 /// Keeps what a program writes in `tests/compat`, under the name of its commit: what has this name,

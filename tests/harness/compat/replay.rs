@@ -15,6 +15,8 @@
 //!   200 {"header": ...}       the HTTP status, and the response
 //! join s3                     starts a server that claims a reservation, and waits until it has
 //! remaining 6fc5 100 200      checks that a lease has between 100 and 200 seconds left
+//! etcd s1                     starts or restarts s1 with etcd's flags, and waits until it is ready
+//! backup archive OPTIONS      continues the archive until it has the current revision
 //! ```
 
 use std::fs;
@@ -24,9 +26,9 @@ use std::path::{Path, PathBuf};
 use serde_json::Value;
 use tempfile::TempDir;
 
-use super::kept;
 use super::traffic::PATIENCE;
-use crate::cluster::{Cluster, Reserved, Server, eventually};
+use super::{archive, kept};
+use crate::cluster::{Background, Cluster, Reserved, Server, eventually};
 use crate::http::{Gateway, LIMIT};
 use tidy::repository;
 
@@ -86,9 +88,13 @@ pub fn play(program: &str, kept: &Path, steps: &str) -> String {
     let (host, servers) = (host.parse().expect("a host"), servers.parse().expect("a number"));
     let mut place = ReservedCluster::new(program, directory, host, servers);
     let mut played = format!("{first}\n");
+    let mut with_etcd_flags = None;
     for line in lines {
         played.push_str(&format!("{line}\n"));
-        if let Some(result) = step(&mut place.cluster, line) {
+        if line == "etcd s1" {
+            drop(with_etcd_flags.take());
+            with_etcd_flags = Some(start_with_etcd_flags(&place.cluster));
+        } else if let Some(result) = step(&mut place.cluster, line) {
             played.push_str(&format!("  {result}\n"));
         }
     }
@@ -100,6 +106,24 @@ pub(super) fn look(id: &str) -> String {
     let commands = ["verify", "stat", "dump"];
     let lines = commands.map(|it| format!("run wal {it} --data $DIR/{id} -o json\n"));
     lines.concat()
+}
+
+/// The flags with which etcd is the only member, at the addresses of s1.
+pub(super) fn etcd_flags(cluster: &Cluster) -> String {
+    let (peer, client) =
+        (cluster.server("s1").address(), Gateway::of(cluster.server("s1")).address);
+    format!(
+        "--name s1 --data-dir s1 --initial-cluster s1=http://{peer} \
+         --listen-peer-urls http://{peer} --initial-advertise-peer-urls http://{peer} \
+         --listen-client-urls http://{client} --advertise-client-urls http://{client}"
+    )
+}
+
+/// The server is killed when the result is dropped.
+pub(super) fn start_with_etcd_flags(cluster: &Cluster) -> Background {
+    let server = cluster.background(&format!("kvctl etcd {}", etcd_flags(cluster)));
+    server.wait_for_text("ready to serve client requests");
+    server
 }
 
 /// Does one step; returns what came of it if that is to be noted.
@@ -135,6 +159,10 @@ fn step(cluster: &mut Cluster, line: &str) -> Option<String> {
         }
         "join" => {
             assert_eq!(join(cluster), words[0]);
+            None
+        }
+        "backup" => {
+            archive::catch_up(cluster, &words[1..].join(" "));
             None
         }
         "remaining" => {

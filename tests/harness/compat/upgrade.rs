@@ -9,9 +9,9 @@ use serde_json::{Value, json};
 
 use super::etcd_load::{EtcdLoad, start_secured};
 use super::features::FeatureLoad;
-use super::large_values;
 use super::replay::EXTRA;
 use super::traffic::{PATIENCE, Traffic};
+use super::{large_values, rollback};
 use crate::cluster::{Cluster, Settings, clean_command, eventually, run};
 
 /// Answers to every client between two steps.
@@ -63,6 +63,8 @@ pub fn upgrade(old: &Path, new: &Path) -> Result<(), String> {
     let old_level = feature_level(old);
     if old_level < 3 {
         large_values::check(&old.to_string_lossy(), old_level, &new.to_string_lossy());
+    } else {
+        rollback::check((old, old_level), (new, feature_level(new)));
     }
     let settings = Settings { extra: EXTRA.to_owned(), ..Settings::default() };
     let mut cluster = Cluster::with(&old.to_string_lossy(), &settings);
