@@ -1,10 +1,13 @@
 # An image with the kvctl server and client. Build it in the root of the repository:
 #
-#   docker build -f examples/deploy/Dockerfile -t kvctl:0.1.0 .
+#   docker build -f examples/deploy/Dockerfile -t kvctl:0.1.1 \
+#       --build-arg KVCTL_BUILD_COMMIT="$(git rev-parse --short=8 HEAD)" .
 
 FROM docker.io/library/rust:1.95-slim-bookworm AS build
 WORKDIR /src
 COPY . .
+# The build context has no Git repository.
+ARG KVCTL_BUILD_COMMIT
 RUN cargo build --release --locked --bin kvctl \
     && install -D --strip target/release/kvctl /out/kvctl
 
