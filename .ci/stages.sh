@@ -105,6 +105,22 @@ stage_linters() {
     tests/ui/lint
 }
 
+# conda_package NAME VERSION: installs a package of conda-forge, and prints its `bin` directory.
+conda_package() {
+    local prefix=$CARGO_TARGET_DIR/tools/$1-$2
+    [ -d "$prefix/bin" ] || micromamba create --yes --quiet --prefix "$prefix" \
+        --override-channels --channel conda-forge "$1=$2" >&2
+    echo "$prefix/bin"
+}
+
+# Checks the licenses and the duplicates of the dependencies, and the hosted workflows.
+stage_policies() {
+    has micromamba || skip "needs micromamba"
+    PATH=$(conda_package cargo-deny 0.19.0):$(conda_package actionlint 1.7.12):$PATH
+    cargo deny --locked --workspace check licenses bans sources
+    actionlint
+}
+
 # Tests this script: its limits, what a killed run leaves behind, and the release tier.
 stage_runner() { python3 -B .ci/test_runner.py; }
 
@@ -163,11 +179,10 @@ stage_robustness() {
 
 # Backs up to MinIO while it is down for a minute, returns errors and lists in pages.
 stage_backup_minio() {
-    local prefix=$CARGO_TARGET_DIR/tools/minio
+    local programs
     has micromamba || skip "needs micromamba"
-    [ -x "$prefix/bin/minio" ] || micromamba create --yes --quiet --prefix "$prefix" \
-        --override-channels --channel conda-forge minio-server=2025.01.20.14.49.07
-    MINIO_BIN=$prefix/bin/minio cargo_test --test servers -- --nocapture extractions_from_s3
+    programs=$(conda_package minio-server 2025.01.20.14.49.07)
+    MINIO_BIN=$programs/minio cargo_test --test servers -- --nocapture extractions_from_s3
 }
 
 # Tests the web UI in Chromium.
@@ -273,6 +288,7 @@ run_fuzz() {
     # New inputs go into a copy, so that the corpus of the repository stays small.
     mkdir -p "$corpus"
     if [ -d "fuzz/corpus/$1" ]; then cp -r "fuzz/corpus/$1/." "$corpus"; fi
+    if [ -f "fuzz/corpus/$1.hex" ]; then fuzz/corpus.py unpack "$1" "$corpus"; fi
     cargo +nightly fuzz run --target-dir "$CARGO_TARGET_DIR/fuzz" --codegen-units 16 "$1" "$corpus" \
         -- -max_len=4096 -max_total_time="${CI_FUZZ_SECONDS:-120}"
 }

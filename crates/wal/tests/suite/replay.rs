@@ -16,15 +16,16 @@ use fuzzing::check::Seen;
 /// More than any one record here can be, and far less than a length made of garbage would ask for.
 const ALLOCATION_BYTES_MAX: usize = 1024 * 1024;
 
+/// Each line of the corpus is one input, in hexadecimal. It is named after its line number.
 fn inputs(target: &str) -> Vec<(String, Vec<u8>)> {
-    let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../fuzz/corpus").join(target);
-    let mut inputs: Vec<_> = fs::read_dir(&directory)
-        .unwrap_or_else(|error| panic!("{}: {error}", directory.display()))
-        .map(|item| item.unwrap().path())
-        .map(|path| (path.display().to_string(), fs::read(&path).unwrap()))
-        .collect();
-    inputs.sort();
-    inputs
+    let name = format!("fuzz/corpus/{target}.hex");
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..").join(&name);
+    let text = fs::read_to_string(path).unwrap_or_else(|error| panic!("{name}: {error}"));
+    let input = |(line, number): (&str, u32)| {
+        let byte = |at: usize| u8::from_str_radix(&line[at..at + 2], 16).unwrap();
+        (format!("{name}:{number}"), (0..line.len()).step_by(2).map(byte).collect())
+    };
+    text.lines().zip(1..).map(input).collect()
 }
 
 /// How often each answer was given.
