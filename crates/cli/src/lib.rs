@@ -27,7 +27,8 @@
 //!
 //! The client library finds the leader, retries requests, and distinguishes a rejected write from
 //! one whose outcome is unknown. The `kvstore` crate also enforces limits and parses the
-//! configuration. This crate contains no logic that a user of the client library would need.
+//! configuration. The takeover of etcd's data, continuous backups, imports and the supervision of a
+//! locked command are in this crate, and have no Rust API.
 
 #![cfg_attr(test, allow(clippy::disallowed_methods, reason = "most tests have no value files"))]
 
