@@ -91,6 +91,14 @@ impl V2Keys {
     fn put(&mut self, request: &V2Request) {
         let expiration_ns = expiration(request.expiration_ns.into());
         let is_create = request.must_exist == Some(false);
+        // The request may prolong a key that a `POST` has named.
+        let name_start = request.path.iter().rposition(|byte| *byte == b'/').map_or(0, |it| it + 1);
+        let (directory, name) = request.path.split_at(name_start);
+        if let Some(posted) = self.0.get_mut(directory)
+            && name.iter().all(u8::is_ascii_digit)
+        {
+            posted.expiration_ns = posted.expiration_ns.max(expiration_ns);
+        }
         let Some(key) = self.0.get_mut(&*request.path) else {
             let is_set = request.must_exist.is_none() && !is_conditional(request);
             if (is_create || is_set && !request.is_refresh) && !request.is_directory {
@@ -136,7 +144,7 @@ impl V2Keys {
             format!(
                 "etcd has keys of the v2 API, which kvctl does not serve: {}; copy those that you \
                  need, and delete each with `ETCDCTL_API=2 etcdctl rm --recursive KEY` while etcd \
-                 runs with --enable-v2; if they are already deleted, {TAKE_SNAPSHOT}",
+                 runs with --enable-v2; if they are already gone, {TAKE_SNAPSHOT}",
                 named.join(", ")
             )
         })
@@ -216,6 +224,7 @@ mod tests {
             "PUT /a value=1 ttl=-1; PUT /a value=2 exists=false",
             "PUT /a value=1; PUT /a previous=2 ttl=-1",
             "PUT /a ttl=-1; PUT /a refresh ttl=1",
+            "POST /q ttl=-1; PUT /q/00000000000000000007 refresh ttl=1",
             "POST /q; POST /q ttl=-1; DELETE /q/00000000000000000007",
         ] {
             assert!(has_keys_after(V2Keys::default(), requests), "{requests}");
