@@ -3,17 +3,31 @@
 
 use std::future::Future;
 
+use tokio::runtime::{Builder, Runtime};
+
 use crate::exit::Exit;
 use crate::failure::Failure;
 
 /// Runs a future to its end.
 pub(crate) fn block_on<T>(future: impl Future<Output = Result<T, Failure>>) -> Result<T, Failure> {
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-    let runtime = runtime.map_err(|error| {
-        Failure::new(Exit::Unexpected, format!("cannot start the runtime: {error}"))
-    })?;
+    let runtime = build()?;
     let result = runtime.block_on(future);
     // A thread that waits for standard input would hold up the end of the process for ever.
     runtime.shutdown_background();
     result
+}
+
+/// Like [`block_on`], for a command whose threads may use the runtime until the process exits. A
+/// shutdown would make their timers panic.
+pub(crate) fn block_on_until_exit(
+    future: impl Future<Output = Result<(), Failure>>,
+) -> Result<(), Failure> {
+    std::mem::ManuallyDrop::new(build()?).block_on(future)
+}
+
+fn build() -> Result<Runtime, Failure> {
+    let runtime = Builder::new_current_thread().enable_all().build();
+    runtime.map_err(|error| {
+        Failure::new(Exit::Unexpected, format!("cannot start the runtime: {error}"))
+    })
 }

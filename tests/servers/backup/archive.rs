@@ -202,6 +202,10 @@ fn a_manual_run_gets_a_base_from_the_regular_backup_and_leaves_it_running() {
         let regular = archive.run(&cluster, &options);
         regular.wait_for_text("wrote a base");
         archive.command(&cluster, "run", "").expect_text(6, "another backup is writing");
+        for option in ["--keep 1d", "--no-encryption"] {
+            let refused = archive.command(&cluster, "run", &format!("--new-base {option}"));
+            refused.expect_text(6, "does not use this --");
+        }
         archive
             .command(&cluster, "run", "--new-base")
             .expect_text(0, "running backup wrote a base");
@@ -214,12 +218,30 @@ fn a_manual_run_gets_a_base_from_the_regular_backup_and_leaves_it_running() {
 }
 
 #[test]
+fn two_manual_runs_wait_for_one_slow_base() {
+    let cluster = started(1);
+    let (archive, regular) = backing_up(&cluster, "");
+    regular.signal(Signal::STOP);
+    let mut manual = [(); 2].map(|()| archive.run(&cluster, "--new-base"));
+    manual.iter().for_each(|it| drop(it.wait_for_text("waiting up to")));
+    cluster.server("s1").pause();
+    regular.signal(Signal::CONT);
+    manual.iter().for_each(|it| drop(it.wait_for_text("to write a base")));
+    cluster.server("s1").resume();
+    assert_eq!(manual.each_mut().map(Background::wait), [Some(0); 2]);
+    stop(regular);
+}
+
+#[test]
 fn a_run_without_keep_uses_the_retention_of_the_archive() {
     let cluster = started(1);
     let (archive, backup) = backing_up(&cluster, "--keep 1s");
     let first = files(&cluster, "bases").remove(0);
     // It is killed, so its successor gets no response and takes over.
     drop(backup);
+    let backup = archive.run(&cluster, "--interval 50ms");
+    backup.wait_for_text("continuing after");
+    stop(backup);
     let (_, backup) = backing_up(&cluster, "--new-base");
     eventually("the first base to expire", LIMIT, || (!first.exists()).then_some(()));
     stop(backup);

@@ -151,6 +151,11 @@ impl Archive {
         self.request(&name.path(), |it| it.exists(&name.path()))
     }
 
+    /// Reads a file that has no envelope.
+    pub(super) fn read_bytes(&self, name: impl FileName) -> Result<Option<Vec<u8>>, ArchiveError> {
+        self.request(&name.path(), |it| it.read(&name.path()))
+    }
+
     pub(super) fn remove(&self, path: &str) -> Result<(), ArchiveError> {
         self.request(path, |it| it.remove(path))
     }
@@ -162,7 +167,7 @@ impl Archive {
         cluster_id: Option<&str>,
     ) -> Result<Envelope<T>, ArchiveError> {
         let path = name.path();
-        let bytes = self.request(&path, |it| it.read(&path))?.ok_or_else(|| self.missing(name))?;
+        let bytes = self.read_bytes(name)?.ok_or_else(|| self.missing(name))?;
         let file = Envelope::decode(&bytes, &path, self.location(&path))?;
         match cluster_id.is_none_or(|id| id == file.cluster_id()) {
             true => Ok(file),
@@ -194,7 +199,7 @@ impl Archive {
     pub(super) fn create(&self, name: impl FileName, file: &[u8]) -> Result<(), ArchiveError> {
         let path = name.path();
         if self.try_create(&path, file)? == Created::Exists
-            && self.request(&path, |it| it.read(&path))?.is_none_or(|found| found != file)
+            && self.read_bytes(name)?.is_none_or(|found| found != file)
         {
             return Err(ArchiveError::Conflict(self.location(&path)));
         }

@@ -4,7 +4,7 @@
 //! log/CHAIN-NUMBER         a segment: the log entries that follow those of the previous number
 //! parts/INDEX-SEGMENT-N    a piece of a base snapshot
 //! bases/INDEX-SEGMENT      the description of a complete base snapshot
-//! requests/NAME            an empty file: a request to the running backup, which deletes it
+//! requests/NAME            a request to the running backup, which deletes it
 //! ```
 //!
 //! A chain is a sequence of segments without a gap. Its first segment is empty.
@@ -64,7 +64,7 @@ pub(super) struct Segment {
     pub(super) settings: WriterSettings,
 }
 
-/// What a segment tells the next writer about its own. Release 0.1.0 neither writes nor reads it.
+/// The settings of the process that wrote a segment. Release 0.1.0 neither writes nor reads them.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct WriterSettings {
     /// The period that stays restorable; `None` if it is unknown.
@@ -76,7 +76,8 @@ pub(super) struct WriterSettings {
 /// What another `backup run` requests from the running one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Request {
-    /// The running backup deletes this file at once, to show that it runs.
+    /// The running backup deletes this file at once, to show that it runs. It contains a random
+    /// number, so that its writer can tell it from a later one.
     Ping,
     /// It deletes this file when it has written a new base.
     NewBase,

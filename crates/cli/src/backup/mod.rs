@@ -31,7 +31,7 @@ use crate::runtime;
 /// `kvctl backup`. Only `run` needs a cluster.
 pub(crate) fn run(global: &Global, command: BackupCommand) -> Result<(), Failure> {
     match command {
-        BackupCommand::Run(args) => runtime::block_on(run::run(global, args)),
+        BackupCommand::Run(args) => runtime::block_on_until_exit(run::run(global, args)),
         BackupCommand::List(args) => list::run(&global.into(), &args),
         BackupCommand::Verify(args) => verify::run(&global.into(), &args),
         BackupCommand::Extract(args) => runtime::block_on(extract::run(global.into(), args)),

@@ -19,7 +19,7 @@ use raft::node::{Configuration, Incarnation, Member, NodeId, Voter};
 use super::archive::Archive;
 use super::catalog::Catalog;
 use super::keys::Keys;
-use super::layout::{Base, BaseId, ChainEnd, WriterSettings};
+use super::layout::{Base, BaseId, ChainEnd, SegmentId, WriterSettings};
 use super::replay::{Target, restore_from};
 use super::run::retention::stored_period;
 use super::run::writer::Writer;
@@ -308,12 +308,17 @@ fn retention_deletes_old_files_and_abandoned_parts() {
 }
 
 #[test]
-fn the_default_period_never_prunes_an_archive_that_was_kept_for_longer() {
+fn an_archive_without_a_period_gets_the_default_only_if_that_has_pruned_it() {
     let days = |count: u64| Duration::from_hours(24 * count);
     let mut catalog = Catalog::require(&reader(&example().0)).unwrap();
-    assert_eq!([None, Some(&catalog)].map(stored_period), [Some(days(7)); 2]);
-    // Both bases are now older than the default period, which would have deleted the first.
-    catalog.head.1.end.until_ms += days(8).as_millis() as u64;
+    assert_eq!(stored_period(None), Some(days(7)));
+    let end_ms = catalog.head.1.end.until_ms;
+    for (age, period) in [(0, None), (6, None), (7, Some(days(7))), (8, None)] {
+        catalog.head.1.end.until_ms = end_ms + days(age).as_millis() as u64;
+        assert_eq!(stored_period(Some(&catalog)), period, "{age} days");
+    }
+    catalog.head.1.end.until_ms = end_ms + days(7).as_millis() as u64;
+    catalog.bases[0].id.segment = SegmentId::FIRST;
     assert_eq!(stored_period(Some(&catalog)), None);
     catalog.head.1.settings.keep_seconds = Some(days(30).as_secs());
     assert_eq!(stored_period(Some(&catalog)), Some(days(30)));

@@ -159,12 +159,18 @@ impl Backup {
             }
         }
         catalog.iter().try_for_each(|catalog| check_encryption(&archive, catalog, &args))?;
-        let keep = args.keep.or_else(|| retention::stored_period(catalog.as_ref()));
-        match keep {
-            Some(keep) => archive.console.note(&format!("keeping the last {}", Age(keep))),
-            None => archive.console.warn(
-                "the archive covers more than 7d but does not record its retention; no file \
-                 expires until the backup is started with --keep",
+        let stored = retention::stored_period(catalog.as_ref());
+        let keep = args.keep.or(stored);
+        match (keep, stored.filter(|_| catalog.is_some())) {
+            (Some(keep), Some(stored)) if keep < stored => archive.console.warn(&format!(
+                "--keep shortens the retention from {} to {}, and older files are deleted now",
+                Age(stored),
+                Age(keep)
+            )),
+            (Some(keep), _) => archive.console.note(&format!("keeping the last {}", Age(keep))),
+            (None, _) => archive.console.warn(
+                "the archive does not record its retention; no file expires until the backup is \
+                 started with --keep",
             ),
         }
         let poll_interval = args.interval.clamp(TICK, POLL_INTERVAL_MAX);

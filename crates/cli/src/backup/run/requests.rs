@@ -9,6 +9,8 @@ use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
 use std::thread::{self, sleep};
 use std::time::{Duration, Instant};
 
+use kvstore::config::Age;
+
 use super::source::Source;
 use super::{IDLE_SEGMENT_EVERY, TICK, local_ms};
 use crate::args::BackupRunArgs;
@@ -25,10 +27,17 @@ pub(super) const POLL_INTERVAL_MAX: Duration = Duration::from_secs(2);
 /// The time that a running backup gets for its response, in addition to its poll interval.
 const RESPONSE_TIME_MAX: Duration = Duration::from_secs(4);
 
+/// The same for `--new-base`, which an operator runs next to a backup that must not be taken over.
+const NEW_BASE_RESPONSE_TIME_MAX: Duration = Duration::from_secs(30);
+
+/// A backup that has responded once may be silent for this long, for example during a restart.
+const SILENCE_MAX: Duration = Duration::from_mins(2);
+
 /// A process that waits for another one reads the storage this often.
 const CHECK_INTERVAL: Duration = TICK.saturating_mul(5);
 
-/// A backup of release 0.1.0 that runs writes a segment within this time.
+/// A running backup of release 0.1.0 writes a segment within this time, unless its `--interval` is
+/// longer.
 const OLD_SEGMENT_GAP_MAX: Duration = IDLE_SEGMENT_EVERY.saturating_add(Duration::from_secs(15));
 
 /// Responds to requests until it is dropped.
@@ -86,40 +95,86 @@ pub(super) fn defer_to_running(
     args: &BackupRunArgs,
 ) -> Result<Next, Failure> {
     let timeout = match catalog.head.1.settings.poll_ms.map(Duration::from_millis) {
-        None if args.new_base => return refuse_old_writer(archive, catalog, source),
-        None | Some(Duration::ZERO) => return Ok(Next::Write),
+        // The regular backup restarts like this after its upgrade, and should not wait.
+        None if args.keep.is_some() && !args.new_base => return Ok(Next::Write),
+        None => return refuse_old_writer(archive, catalog, source, args),
+        Some(Duration::ZERO) => return Ok(Next::Write),
+        Some(_) if args.new_base => NEW_BASE_RESPONSE_TIME_MAX,
         Some(interval) => interval.min(POLL_INTERVAL_MAX) + RESPONSE_TIME_MAX,
     };
     archive.prepare(&[Request::DIRECTORY])?;
     if args.new_base {
-        archive.try_create(&Request::NewBase.path(), &[])?;
+        archive.console.note(&format!("waiting up to {} for a running backup", Age(timeout)));
     }
-    let mut has_responded = false;
-    while ping(archive, source, timeout)? {
-        if !args.new_base {
-            return Err(in_use(archive, "it continues, and none of these options apply to it")
-                .hint(ONLY_ONE_WRITER)
-                .hint("to request a new base from it, add --new-base"));
-        }
-        if !std::mem::replace(&mut has_responded, true) {
-            archive.console.note("waiting for the running backup, which keeps its own options");
-        }
+    if !ping(archive, source, timeout)? {
+        return after_silence(source, args);
+    }
+    if !args.new_base {
+        return Err(in_use(archive, "it continues, and none of these options apply to it")
+            .hint(ONLY_ONE_WRITER)
+            .hint("to request a new base from it, add --new-base"));
+    }
+    if let Some(option) = differing_option(archive, catalog, args) {
+        return Err(in_use(archive, &format!("it does not use this {option}"))
+            .hint(format!("omit {option}, or restart the running backup with it")));
+    }
+    request_base(archive, source).map(|()| Next::Exit)
+}
+
+/// An option that the running backup would not honor.
+fn differing_option(
+    archive: &Archive,
+    catalog: &Catalog,
+    args: &BackupRunArgs,
+) -> Option<&'static str> {
+    let is_kept = |keep: Duration| Some(keep.as_secs()) == catalog.head.1.settings.keep_seconds;
+    let has_same_keys =
+        catalog.bases.last().is_some_and(|base| base.recipients == archive.keys.recipient_names());
+    [
+        ("--keep", !args.keep.is_none_or(is_kept)),
+        ("--recipient", archive.keys.encrypts() && !has_same_keys),
+        ("--no-encryption", args.no_encryption && !has_same_keys),
+    ]
+    .into_iter()
+    .find_map(|(option, differs)| differs.then_some(option))
+}
+
+/// Waits until the running backup has written a base. The request outlives a restart of that one.
+fn request_base(archive: &Archive, source: &Source) -> Result<(), Failure> {
+    archive.try_create(&Request::NewBase.path(), &[])?;
+    archive.console.note("waiting for the running backup to write a base");
+    // The running backup looks for the request whenever it finds a ping.
+    while ping(archive, source, SILENCE_MAX)? {
         if !archive.exists(Request::NewBase)? {
             archive.console.note("the running backup wrote a base");
-            return Ok(Next::Exit);
+            return Ok(());
         }
     }
-    Ok(if source.is_stopping() { Next::Exit } else { Next::TakeOver })
+    let failure = match source.is_stopping() {
+        true => Failure::new(Exit::Interrupted, "interrupted before the base was complete"),
+        false => Failure::new(Exit::Unreachable, "the running backup no longer responds")
+            .hint("check its log, and start it again"),
+    };
+    Err(failure.detail("the request stays in the archive until a backup has written the base"))
 }
 
 /// Whether a running backup responds in time.
-fn ping(archive: &Archive, source: &Source, timeout: Duration) -> Result<bool, ArchiveError> {
-    archive.try_create(&Request::Ping.path(), &[])?;
-    let has_responded = wait_for(source, timeout, || Ok(!archive.exists(Request::Ping)?))?;
-    if !has_responded {
-        archive.remove(&Request::Ping.path())?;
+fn ping(archive: &Archive, source: &Source, timeout: Duration) -> Result<bool, Failure> {
+    let tag = getrandom::u64().map_err(|it| Failure::new(Exit::Unexpected, it.to_string()))?;
+    // If another process is waiting too, its file serves both. It may replace the file at once.
+    archive.try_create(&Request::Ping.path(), tag.to_string().as_bytes())?;
+    let Some(sent) = archive.read_bytes(Request::Ping)? else { return Ok(true) };
+    let is_removed = || Ok(archive.read_bytes(Request::Ping)?.is_none_or(|found| found != sent));
+    Ok(wait_for(source, timeout, is_removed)?)
+}
+
+/// What follows if no backup has responded.
+fn after_silence(source: &Source, args: &BackupRunArgs) -> Result<Next, Failure> {
+    match source.is_stopping() {
+        false => Ok(Next::TakeOver),
+        true if args.new_base => Err(Failure::new(Exit::Interrupted, "no base was written")),
+        true => Ok(Next::Exit),
     }
-    Ok(has_responded)
 }
 
 /// A backup of release 0.1.0 reads no requests. Only its next segment shows that it runs.
@@ -127,6 +182,7 @@ fn refuse_old_writer(
     archive: &Archive,
     catalog: &Catalog,
     source: &Source,
+    args: &BackupRunArgs,
 ) -> Result<Next, Failure> {
     let (id, head) = &catalog.head;
     let age = Duration::from_millis(local_ms().saturating_sub(head.end.until_ms));
@@ -134,13 +190,14 @@ fn refuse_old_writer(
     if age > 4 * OLD_SEGMENT_GAP_MAX {
         return Ok(Next::Write);
     }
-    archive.console.note("waiting up to 75s to see whether a backup of kvctl 0.1.0 is running");
+    let timeout = Age(OLD_SEGMENT_GAP_MAX);
+    archive.console.note(&format!("waiting up to {timeout} for a running backup of kvctl 0.1.0"));
     let last = catalog.segments.keys().next_back().unwrap_or(id);
     if wait_for(source, OLD_SEGMENT_GAP_MAX, || archive.exists(last.next()))? {
-        return Err(in_use(archive, "it runs kvctl 0.1.0, which takes no request for a base")
-            .hint("restart that backup with this kvctl, and then repeat this command"));
+        return Err(in_use(archive, "it runs kvctl 0.1.0, which accepts no requests")
+            .hint("restart that backup with this version of kvctl"));
     }
-    Ok(if source.is_stopping() { Next::Exit } else { Next::TakeOver })
+    after_silence(source, args)
 }
 
 /// Returns false after the timeout or a signal.

@@ -10,18 +10,20 @@ use crate::backup::layout::{Base, BaseId, FileName, PartId, SegmentId};
 
 const KEEP_DEFAULT: Duration = Duration::from_hours(7 * 24);
 
-/// A backup deletes a file within this time after it has expired.
-const DELETION_DELAY_MAX: Duration = Duration::from_hours(1);
+/// With the default settings, the oldest base is at most this much older than the kept period.
+const BASE_INTERVAL_DEFAULT: Duration = Duration::from_hours(24);
 
 /// The period to keep if `--keep` is absent; `None` if it is unknown, so that nothing may expire.
 pub(in crate::backup) fn stored_period(catalog: Option<&Catalog>) -> Option<Duration> {
     let Some(Catalog { head: (_, head), bases, .. }) = catalog else { return Some(KEEP_DEFAULT) };
-    // Release 0.1.0 has not stored its period. That was longer than the default if the archive has
-    // a base which the default would have deleted.
-    let cutoff = Duration::from_millis(head.end.until_ms).saturating_sub(KEEP_DEFAULT);
-    let cutoff_ms = cutoff.saturating_sub(DELETION_DELAY_MAX).as_millis() as u64;
-    let default = (candidates(bases, cutoff_ms).count() <= 1).then_some(KEEP_DEFAULT);
-    head.settings.keep_seconds.map(Duration::from_secs).or(default)
+    // Release 0.1.0 has not stored its period, but an archive can show that the default pruned it.
+    let is_pruned_by_default = |oldest: &Base| {
+        let age = Duration::from_millis(head.end.until_ms.saturating_sub(oldest.moment.time_ms));
+        oldest.id.segment != SegmentId::FIRST
+            && (KEEP_DEFAULT..KEEP_DEFAULT + BASE_INTERVAL_DEFAULT).contains(&age)
+    };
+    let inferred = bases.first().is_some_and(is_pruned_by_default).then_some(KEEP_DEFAULT);
+    head.settings.keep_seconds.map(Duration::from_secs).or(inferred)
 }
 
 /// The bases from which every moment from `cutoff_ms` on can be reached, oldest first.

@@ -33,7 +33,7 @@ pub(in crate::backup) struct Writer {
     cluster_id: String,
     /// Distinguishes this writer's segments from equal ones of another writer.
     tag: u64,
-    /// Each new segment has these.
+    /// The writer records these settings in each segment.
     pub(super) settings: WriterSettings,
     /// The last segment. Its `base` has been described.
     head: Option<(SegmentId, Segment)>,

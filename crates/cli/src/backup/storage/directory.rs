@@ -1,12 +1,13 @@
 //! An archive in a directory. Only its owner can read it.
 
-use std::fs::{self, DirBuilder, File};
+use std::fs::{self, DirBuilder, File, Metadata};
 use std::io::{self, ErrorKind, Read};
-use std::os::unix::fs::DirBuilderExt;
+use std::os::unix::fs::{DirBuilderExt, MetadataExt, lchown};
 use std::path::PathBuf;
 
 use super::{Created, Page, Storage, StorageError};
 use crate::backup::envelope::FILE_BYTES_MAX;
+use crate::backup::layout::{FileName, Request, SegmentId};
 use crate::staged_file::{StagedFile, directory_of};
 
 pub(super) struct Directory(pub(super) PathBuf);
@@ -24,17 +25,32 @@ fn unless_missing<T>(result: io::Result<T>) -> io::Result<Option<T>> {
     }
 }
 
+impl Directory {
+    /// Identifies the user who has begun the archive. A manual run as root gives its files to that
+    /// user, or the regular backup could not read them. Other users cannot, which is no error.
+    fn owner(&self) -> Option<Metadata> {
+        fs::metadata(self.0.join(SegmentId::DIRECTORY)).ok()
+    }
+}
+
 impl Storage for Directory {
     fn location(&self, path: &str) -> String {
         if path.is_empty() { self.0.clone() } else { self.0.join(path) }.display().to_string()
     }
 
     fn prepare(&self, directory: &str) -> Result<(), StorageError> {
+        let is_new = !self.exists(directory)?;
         DirBuilder::new().recursive(true).mode(0o700).create(self.0.join(directory))?;
+        if is_new && let Some(owner) = self.owner() {
+            let _ = lchown(self.0.join(directory), Some(owner.uid()), Some(owner.gid()));
+        }
         File::open(&self.0)?.sync_all()?;
         // The parent may be unreadable, and then existed before.
         let _ = File::open(directory_of(&self.0)).and_then(|parent| parent.sync_all());
-        // A crash leaves a staged file behind.
+        // A crash leaves a staged file behind. But a staged request belongs to another process.
+        if directory == Request::DIRECTORY {
+            return Ok(());
+        }
         let mut staged =
             self.list(directory, None)?.files.into_iter().filter(|it| it.0.starts_with(".tmp"));
         staged.try_for_each(|(name, _)| self.remove(&format!("{directory}/{name}")))
@@ -67,7 +83,9 @@ impl Storage for Directory {
     }
 
     fn create(&self, path: &str, content: &[u8]) -> Result<Created, StorageError> {
-        match StagedFile::new(&self.0.join(path), content, 0o600)?.uncached().create() {
+        let staged = StagedFile::new(&self.0.join(path), content, 0o600)?;
+        let _ = self.owner().map(|owner| staged.own_like(&owner));
+        match staged.uncached().create() {
             Ok(()) => Ok(Created::New),
             Err(error) if error.kind() == ErrorKind::AlreadyExists => Ok(Created::Exists),
             Err(error) => Err(error.into()),
