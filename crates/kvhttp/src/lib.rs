@@ -27,6 +27,8 @@
 //!
 //! The server completes the TLS handshake before it passes a connection on.
 
+#![cfg_attr(test, allow(clippy::disallowed_methods, reason = "most tests have no value files"))]
+
 mod browser;
 mod etcd;
 #[doc(hidden)]

@@ -3,6 +3,7 @@
 //! checkpoints and the archive of a backup.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ffi::OsString;
 use std::fs;
 use std::path::Path;
 use std::time::Duration;
@@ -40,6 +41,21 @@ pub(super) fn value(number: u64, bytes: usize) -> String {
     words.map(|word| format!("{:08x}", word >> 32)).collect()
 }
 
+/// A hold below the level of a young cluster must not make the old servers refuse its member. That
+/// member has no snapshot, so it has applied nothing when it starts.
+pub(super) fn check_late_hold(old: &Path, new: &Path) {
+    let mut cluster = Cluster::started(&old.to_string_lossy(), 3);
+    ok(&cluster, "set a 1");
+    cluster.wait_until_level(LIMIT);
+    cluster.server_mut("s1").stop();
+    cluster.server_mut("s1").hold_level(Some(1));
+    cluster.use_program(&new.to_string_lossy());
+    cluster.start("s1");
+    ok(&cluster, "set a 2");
+    cluster.wait_until_caught_up("s1", LIMIT);
+    eprintln!("a hold below the level of the cluster does not exclude its server");
+}
+
 /// Upgrades a cluster with a hold, returns to the old program, and then upgrades without a hold.
 /// Each program comes with the feature level that it supports.
 pub(super) fn check((old, old_level): (&Path, u32), (new, new_level): (&Path, u32)) {
@@ -52,6 +68,7 @@ pub(super) fn check((old, old_level): (&Path, u32), (new, new_level): (&Path, u3
     let mut site = Site { cluster, expected: BTreeMap::new(), round: 0, has_files };
     site.write(|_| true);
     site.verify();
+    let first_files = has_files.then(|| site.value_files());
 
     site.cluster.server_mut("s1").hold_level(Some(old_level));
     site.restart_all(new);
@@ -59,9 +76,7 @@ pub(super) fn check((old, old_level): (&Path, u32), (new, new_level): (&Path, u3
         site.cluster.transfer_leadership(leader);
         site.write(|number| number % 8 == 1);
     }
-    if has_files {
-        site.collect_garbage();
-    }
+    first_files.iter().for_each(|files| site.collect_garbage(files));
     let status = eventually("a status", LIMIT, || site.cluster.status());
     assert_eq!(status["feature_level"], old_level);
     assert_eq!(status["feature_level_held_by"], json!(["s1"]));
@@ -113,25 +128,28 @@ impl Site {
         }
     }
 
-    /// Replaces three quarters of the values until each server has removed all its present files.
-    /// The other values are spread over the first files, which only a collection can remove.
-    fn collect_garbage(&mut self) {
-        let before = SERVERS.map(|id| self.cluster.server(id).value_files());
-        assert!(before.iter().all(|files| files.len() >= 4), "too few value files: {before:?}");
+    /// The value files of each server, once it has flushed most values.
+    fn value_files(&self) -> [BTreeSet<OsString>; 3] {
+        SERVERS.map(|id| {
+            let files = || self.cluster.server(id).value_files();
+            eventually("value files", LIMIT, || Some(files()).filter(|files| files.len() >= 4))
+        })
+    }
+
+    /// Replaces three quarters of the values, and waits until each server has removed two of its
+    /// first files. Those still have the other values, so only a garbage collection can do that.
+    fn collect_garbage(&mut self, first_files: &[BTreeSet<OsString>; 3]) {
         ok(&self.cluster, "del k/004");
         self.expected.remove("k/004");
-        for _ in 0..40 {
-            self.write(|number| number % 4 != 0);
-            let status = eventually("a status", LIMIT, || self.cluster.status());
-            ok(&self.cluster, &format!("compact {} --yes", status["revision"]));
-            let has_collected = |(id, before): (&&str, &BTreeSet<_>)| {
-                self.cluster.server(id).value_files().is_disjoint(before)
-            };
-            if SERVERS.iter().zip(&before).all(has_collected) {
-                return;
-            }
+        self.write(|number| number % 4 != 0);
+        let status = eventually("a status", LIMIT, || self.cluster.status());
+        ok(&self.cluster, &format!("compact {} --yes", status["revision"]));
+        for (id, first) in SERVERS.into_iter().zip(first_files) {
+            eventually("a garbage collection", LIMIT, || {
+                let files = self.cluster.server(id).value_files();
+                (first.difference(&files).count() >= 2).then_some(())
+            });
         }
-        panic!("the servers have not collected their garbage");
     }
 
     /// Checks the keys of each server, and those of the archive after continuing it.

@@ -64,6 +64,7 @@ pub fn upgrade(old: &Path, new: &Path) -> Result<(), String> {
     if old_level < 3 {
         large_values::check(&old.to_string_lossy(), old_level, &new.to_string_lossy());
     } else {
+        rollback::check_late_hold(old, new);
         rollback::check((old, old_level), (new, feature_level(new)));
     }
     let settings = Settings { extra: EXTRA.to_owned(), ..Settings::default() };

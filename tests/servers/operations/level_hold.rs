@@ -48,7 +48,7 @@ fn one_member_holds_the_level_under_every_leader_until_it_is_released() {
     // A hold that comes too late excludes neither its server nor the clients of that server.
     restart(&mut cluster, "s2", Some(0));
     cluster.transfer_leadership("s2");
-    cluster.sh("kvctl set b 1 --ttl 1h && kvctl status").expect_output("it is too late for 0");
+    cluster.sh("kvctl set b 1 --ttl 1h && kvctl status").expect_output("which is already above 0");
 }
 
 #[test]
@@ -62,10 +62,12 @@ fn the_variable_works_with_etcds_flags_and_must_be_a_level() {
     for value in ["yes", "-1", "99"] {
         let variable = format!("KVCTL_HOLD_FEATURE_LEVEL={value}");
         cluster.sh(&format!("{variable} kvctl serve --id s1")).expect_text(2, "a number from 0 to");
-        cluster.sh(&format!("{variable} {etcd}")).expect_text(1, "a number from 0 to");
     }
+    cluster.sh(&format!("KVCTL_HOLD_FEATURE_LEVEL=2 {etcd}")).expect_text(1, "a number from 3 to");
     let server = cluster.background(&format!("env KVCTL_HOLD_FEATURE_LEVEL=3 {etcd}"));
     server.wait_for_text("ready to serve");
+    let metrics = verify::http::Gateway { address: client }.get("/metrics").1;
+    assert!(metrics.contains("\nkvctl_feature_level_held 1\n"));
     let status = cluster.sh(&format!("rm kv.toml && kvctl -e {peer} status -o json")).json();
     assert_eq!([&status["feature_level"], &status["members"][0]["feature_level_hold"]], [3, 3]);
 }

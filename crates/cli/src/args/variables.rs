@@ -21,14 +21,14 @@ pub(crate) fn set(name: &str) -> Option<std::ffi::OsString> {
 /// configuration, because the previous release would refuse to start with those.
 pub(crate) const LEVEL_HOLD: &str = "KVCTL_HOLD_FEATURE_LEVEL";
 
-/// The value of [`LEVEL_HOLD`]. The error says what is wrong with it.
-pub(crate) fn level_hold() -> Result<Option<FeatureLevel>, String> {
+/// The value of [`LEVEL_HOLD`], which must be at least `lowest`. The error says what is wrong.
+pub(crate) fn level_hold(lowest: FeatureLevel) -> Result<Option<FeatureLevel>, String> {
     let Some(value) = set(LEVEL_HOLD) else { return Ok(None) };
     let level = value.to_str().and_then(|text| text.trim().parse().ok()).map(FeatureLevel);
     // A higher level would hold nothing, which the operator would notice too late.
-    level.filter(|level| *level <= FeatureLevel::SUPPORTED).map(Some).ok_or_else(|| {
+    level.filter(|level| (lowest..=FeatureLevel::SUPPORTED).contains(level)).map(Some).ok_or_else(|| {
         format!(
-            "{LEVEL_HOLD} must be a number from 0 to {}, not {value:?}\nhint: use the feature \
+            "{LEVEL_HOLD} must be a number from {lowest} to {}, not {value:?}\nhint: use the feature \
              level that `kvctl status` shows",
             FeatureLevel::SUPPORTED
         )

@@ -80,7 +80,9 @@ impl Features {
             false => format!("feature level {level}: held back by {holders}"),
         }];
         lines.extend(self.holds.iter().map(|(id, hold)| match *hold < level {
-            true => format!("{id} holds the feature level at {level}; it is too late for {hold}"),
+            true => {
+                format!("{id} holds the feature level at {level}, which is already above {hold}")
+            }
             false => format!("{id} holds the feature level at {hold}"),
         }));
         if !self.holds.is_empty() {

@@ -88,15 +88,15 @@ pub(crate) fn run(
         started_when: StartedWhen::Listening,
         turn_runner,
         takeover: None,
-        level_hold: level_hold()?,
+        level_hold: level_hold(FeatureLevel::BASE)?,
         args,
     };
     serve(server, early, |error| explain(error, &data, &id).typed_as(&invocation))
 }
 
 /// The feature level at which the environment tells a server to hold its cluster.
-pub(crate) fn level_hold() -> Result<Option<FeatureLevel>, Failure> {
-    variables::level_hold().map_err(|text| Failure::from_text(Exit::Usage, &text))
+pub(crate) fn level_hold(lowest: FeatureLevel) -> Result<Option<FeatureLevel>, Failure> {
+    variables::level_hold(lowest).map_err(|text| Failure::from_text(Exit::Usage, &text))
 }
 
 /// Runs a server until it is stopped. `explain` describes an error that ends it.

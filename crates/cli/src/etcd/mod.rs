@@ -45,6 +45,7 @@ use std::path::Path;
 
 use kvstore::server::layout::{self, Layout};
 use kvstore::server::{Record, TakenId, check_certificates};
+use kvstore::store::FeatureLevel;
 
 use self::arguments::{Action, Variables};
 pub(crate) use self::cluster::is_same_endpoint;
@@ -101,6 +102,7 @@ fn print_warnings(warnings: &[String]) {
 }
 
 fn print_config(flags: Settings) -> Result<(), Failure> {
+    level_hold()?;
     let mut warnings = Vec::new();
     let settings = policy::effective(flags, &Variables::new(std::env::vars_os()), &mut warnings)?;
     let contents = directory::contents(&data_directory(&settings)).unwrap_or_else(|error| {
@@ -125,7 +127,7 @@ fn start(flags: Settings) -> Result<(), Failure> {
     let mut warnings = Vec::new();
     let variables = Variables::new(std::env::vars_os());
     let settings = policy::effective(flags.clone(), &variables, &mut warnings)?;
-    let level_hold = serve::level_hold()?;
+    let level_hold = level_hold()?;
     let takeover::Outcome::Serve(takeover) = takeover::run(&settings)? else { return Ok(()) };
     let (data, failed) = (data_directory(&settings), |it| hints::directory_failure(it, &settings));
     warnings.extend(layout::finish_move(&data).map_err(failed)?);
@@ -186,6 +188,11 @@ fn translate(
         }
     }
     Translation::new(settings, contents.clone(), warnings)
+}
+
+/// A hold below this level would leave etcd's API unavailable.
+fn level_hold() -> Result<Option<FeatureLevel>, Failure> {
+    serve::level_hold(FeatureLevel::ETCD)
 }
 
 fn io_threads() -> Result<Option<u64>, Failure> {

@@ -129,6 +129,9 @@ impl Topic {
     /// Where a reader in a terminal finds the target of a link: another topic, or a file of the
     /// repository. Returns `None` for a target within this topic.
     fn reference(&self, target: &str) -> Option<String> {
+        if target.starts_with("https://") {
+            return Some(target.to_owned());
+        }
         let (path, anchor) = target.split_once('#').unwrap_or((target, ""));
         let path = if path.is_empty() { self.page.file } else { path };
         let file = path.rsplit('/').next().unwrap_or(path);

@@ -107,7 +107,7 @@ async fn update(call: Call, request: MemberUpdateRequest) -> Result<MemberUpdate
         // An older leader could not decode the request.
         if report.level < FeatureLevel::LARGE {
             return Err(Status::failed_precondition(
-                "a new peer URL needs feature level 4; upgrade all members, and see `kvctl status`",
+                "a new peer URL needs feature level 4; `kvctl status` shows what holds it back",
             ));
         }
         let update = NumberedChange::Update(request.id, urls.clone());

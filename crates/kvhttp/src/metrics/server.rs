@@ -22,6 +22,9 @@ pub(super) fn encode(out: &mut Families<'_>, metrics: &ServerMetrics) -> fmt::Re
         ("commit", metrics.build_commit.unwrap_or_default().to_owned()),
     ];
     out.many("kvctl_build_info", "The identity of this server. Always 1.", [(labels, Gauge(1))])?;
+    out.one("kvctl_feature_level", "The feature level.", Gauge(metrics.level.0.into()))?;
+    let is_held = Sample::flag(metrics.level_hold.is_some());
+    out.one("kvctl_feature_level_held", "Whether this server holds the feature level.", is_held)?;
     etcd_identity(out, metrics)?;
     raft(out, &metrics.raft, &metrics.counters)?;
     latency(out, &metrics.counters)?;

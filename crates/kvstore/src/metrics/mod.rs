@@ -23,6 +23,10 @@ pub struct ServerMetrics {
     pub cluster: String,
     /// The Git commit from which its program was built, if that is known.
     pub build_commit: Option<&'static str>,
+    /// The feature level that it has applied.
+    pub level: crate::store::FeatureLevel,
+    /// The feature level at which it holds the cluster.
+    pub level_hold: Option<crate::store::FeatureLevel>,
     /// What it has counted since its start.
     pub counters: Counters,
     /// The state of its Raft node. All zero until it belongs to a cluster.

@@ -269,8 +269,8 @@ impl LocalServer<'_> {
         let member = Member { id, incarnation: Incarnation(welcome.incarnation) };
         // The commands of a level cannot be sent with a protocol version that predates it.
         let supported = level_of_version(welcome.version);
-        // From version 6 on, only a hold makes a server name a lower level. That never excludes it,
-        // because it may not know yet that the level has already risen.
+        // From version 6 on, only a hold makes a server name a lower level. Such a server is
+        // admitted even if the cluster is above that level, which it may not know yet.
         let is_held = welcome.version >= PROTOCOL_VERSION_LARGE && welcome.level < supported;
         let level = if is_held { supported } else { welcome.level.min(supported) };
         let session = PeerSession {

@@ -49,7 +49,7 @@ pub struct WantedValues {
 #[derive(Debug, Default)]
 pub struct LoadedRecords(Vec<Record>);
 
-/// The records that a result has lacked, each after its position, in ascending order.
+/// The loaded records of a result, each paired with its position, in ascending order.
 pub type FetchedValues = Vec<(usize, LoadedRecord<'static>)>;
 
 /// Loaded values, for a reader that selects its records a second time.
@@ -63,7 +63,7 @@ pub(crate) struct LoadedValues {
 
 /// A result that contains versions of keys in a fixed order.
 pub trait HasValues {
-    /// Takes the values that it has lacked.
+    /// Fills in the missing values.
     fn set_values(&mut self, loaded: FetchedValues);
 }
 

@@ -103,22 +103,17 @@ impl Message for DetailReport {
 
     fn encode_body(&self, out: &mut BytesMut) {
         codec::append(out, self);
-        // An empty field is one zero byte, and is written only if a later field has a value.
-        let mut end = out.len();
-        let mut append = |write: &dyn Fn(&mut BytesMut)| {
-            let start = out.len();
-            write(out);
-            if out.get(start..) != Some(&[0]) {
-                end = out.len();
-            }
-        };
-        append(&|out| codec::append(out, &self.name));
-        append(&|out| codec::append(out, &self.etcd_files));
-        append(&|out| codec::append(out, &self.differs_from));
-        append(&|out| codec::append(out, &self.last_term));
-        append(&|out| codec::append(out, &self.build_commit));
-        append(&|out| codec::append(out, &self.level_hold));
-        out.truncate(end);
+        let required_end = out.len();
+        // The report ends after the last of these fields that has a value.
+        let ends = [
+            append_optional(out, &self.name),
+            append_optional(out, &self.etcd_files),
+            append_optional(out, &self.differs_from),
+            append_optional(out, &self.last_term),
+            append_optional(out, &self.build_commit),
+            append_optional(out, &self.level_hold),
+        ];
+        out.truncate(ends.into_iter().flatten().max().unwrap_or(required_end));
     }
 
     fn decode_body(body: &Bytes) -> Result<DetailReport, DecodeError> {
@@ -134,6 +129,15 @@ impl Message for DetailReport {
             ..report
         })
     }
+}
+
+/// Encodes a field, and returns where it ends unless it is empty.
+fn append_optional<T: Default + PartialEq + Serialize>(
+    out: &mut BytesMut,
+    field: &T,
+) -> Option<usize> {
+    codec::append(out, field);
+    (*field != T::default()).then_some(out.len())
 }
 
 /// Decodes the next field, which is empty if the report has ended.

@@ -41,6 +41,8 @@ impl Server {
             server: self.local.me.id.to_string(),
             cluster: self.local.cluster.clone(),
             build_commit: self.settings.build_commit,
+            level: self.local.level(),
+            level_hold: self.settings.level_hold,
             counters: self.meter.counters.clone(),
             raft: self
                 .local
