@@ -252,7 +252,14 @@ fn status_lists_every_member_and_marks_the_leader() {
     assert_eq!(keys[..4], ["cluster", "leader", "term", "revision"]);
     assert_eq!(
         keys[4..],
-        ["feature_level", "held_back_by", "history", "members", "differing_settings"]
+        [
+            "feature_level",
+            "held_back_by",
+            "history",
+            "members",
+            "differing_settings",
+            "feature_level_held_by"
+        ]
     );
     assert_eq!((&status["cluster"], &status["revision"]), (&json!("test"), &json!(2)));
     let members = status["members"].as_array().unwrap();

@@ -356,7 +356,7 @@ fn v2_keys() {
     v2("DELETE", "/app/a");
     end(&mut etcd, Signal::KILL);
     site.run("kvctl etcd --check", 0).expect_code(0);
-    let _kvctl = site.start("kvctl etcd", 0);
+    let _kvctl = start_etcd("kvctl etcd");
     site.expect(0, &Value::Null, "value");
 }
 

@@ -8,10 +8,10 @@ pub(crate) fn commit() -> Option<&'static str> {
     Some(env!("KVCTL_BUILD_COMMIT")).filter(|commit| !commit.is_empty())
 }
 
-/// What `kvctl version` prints. Scripts parse it, so a new line goes at the end.
+/// What `kvctl version` prints. Scripts parse it, so the first two lines and the last one stay.
 pub(crate) fn text() -> String {
     let (version, protocol) = (env!("CARGO_PKG_VERSION"), VersionRange::OURS);
     let level = FeatureLevel::SUPPORTED;
     let commit = commit().map(|commit| format!("commit {commit}\n")).unwrap_or_default();
-    format!("kvctl {version}\nprotocol {protocol}\nfeature level {level}\n{commit}")
+    format!("kvctl {version}\nprotocol {protocol}\n{commit}feature level {level}\n")
 }

@@ -26,13 +26,14 @@ pub(crate) fn level_hold(lowest: FeatureLevel) -> Result<Option<FeatureLevel>, S
     let Some(value) = set(LEVEL_HOLD) else { return Ok(None) };
     let level = value.to_str().and_then(|text| text.trim().parse().ok()).map(FeatureLevel);
     // A higher level would hold nothing, which the operator would notice too late.
-    level.filter(|level| (lowest..=FeatureLevel::SUPPORTED).contains(level)).map(Some).ok_or_else(|| {
-        format!(
-            "{LEVEL_HOLD} must be a number from {lowest} to {}, not {value:?}\nhint: use the feature \
-             level that `kvctl status` shows",
-            FeatureLevel::SUPPORTED
-        )
-    })
+    let highest = FeatureLevel::SUPPORTED;
+    match level.filter(|level| (lowest..=highest).contains(level)) {
+        Some(level) => Ok(Some(level)),
+        None => Err(format!(
+            "{LEVEL_HOLD} must be a number from {lowest} to {highest}, not {value:?}\n\
+             hint: use the feature level that `kvctl status` shows"
+        )),
+    }
 }
 
 /// The parser without the variables that do not count for this line.

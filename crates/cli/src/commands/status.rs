@@ -89,10 +89,10 @@ impl Answer for StatusAnswer<'_> {
             "revision": self.status.revision().0,
             "feature_level": self.features.level(),
             "held_back_by": self.features.held_back_by(),
-            "feature_level_held_by": self.features.held_by(),
             "history": self.features.history_json(),
             "members": self.json_lines(),
             "differing_settings": differing.collect::<Vec<_>>(),
+            "feature_level_held_by": self.features.held_by(),
         })
     }
 
@@ -151,9 +151,7 @@ fn server_json(
         "snapshot": report.map(|report| report.snapshot),
         "reachable": report.is_some(),
         "feature_level_max": features.map(|features| features.supported.0),
-        "feature_level_hold": details.and_then(|details| details.level_hold).map(|level| level.0),
         "version": details.map(|details| &details.version),
-        "build_commit": details.and_then(|details| details.build_commit.as_ref()),
         "http": details.and_then(|details| details.http_url.as_ref()),
         "uptime_ms": report.map(|report| report.uptime_ms),
         "lag": status_table::lag(server, leader),
@@ -162,6 +160,8 @@ fn server_json(
         "error": error.map(|why| json!({ "kind": why.cause(), "message": why.to_string() })),
         "settings": report.map(|_| settings.collect::<Map<_, _>>()),
         "name": report.map(|report| server.full_name().unwrap_or(&report.node)),
+        "build_commit": details.and_then(|details| details.build_commit.as_ref()),
+        "feature_level_hold": details.and_then(|details| details.level_hold).map(|level| level.0),
     });
     // Only while there is something to tell.
     if let Some(receiving) = report.and_then(|report| report.receiving.as_ref())
