@@ -4,7 +4,7 @@ use super::Violation;
 use super::source::Source;
 
 /// For each package of the workspace, the packages of the workspace that it may use.
-const MAY_USE: [(&str, &[&str]); 12] = [
+const MAY_USE: [(&str, &[&str]); 13] = [
     ("crates/wal/", &["wal"]),
     ("crates/raft/", &["wal"]),
     ("crates/kvstore/", &["raft", "wal"]),
@@ -18,6 +18,7 @@ const MAY_USE: [(&str, &[&str]); 12] = [
     ("tests/sim/", &["kvstore", "model", "raft", "wal"]),
     ("tests/model_checker/", &["raft"]),
     ("tests/bugs/", &[]),
+    ("tests/sweep/", &[]),
     ("tests/tidy/", &[]),
 ];
 

@@ -301,7 +301,7 @@ impl Deref for LoadedRecord<'_> {
 fn piece(EntryRef { key, value, state, lease }: EntryRef<'_>, change: u64) -> Arc<[u8]> {
     let lease_bytes = lease.map_or(0, |_| size_of::<LeaseId>());
     let mut piece: Arc<[u8]> =
-        std::iter::repeat_n(0, HEADER_BYTES + key.len() + lease_bytes + value.len()).collect();
+        bytemuck::zeroed_arc_slice(HEADER_BYTES + key.len() + lease_bytes + value.len());
     let (header, rest) = Arc::make_mut(&mut piece).split_at_mut(HEADER_BYTES);
     write_header(header, state, (lease_bytes as u64) << 32 | key.len() as u64, change);
     let (key_place, rest) = rest.split_at_mut(key.len());

@@ -201,7 +201,7 @@ impl StoredValue {
 
     fn new_piece<T>(&self, fill: impl FnOnce(&mut [u8]) -> T) -> (Arc<[u8]>, T) {
         let bytes = self.head.len() + self.length as usize;
-        let mut piece: Arc<[u8]> = std::iter::repeat_n(0, bytes).collect();
+        let mut piece: Arc<[u8]> = bytemuck::zeroed_arc_slice(bytes);
         let (head, value) = Arc::make_mut(&mut piece).split_at_mut(self.head.len());
         head.copy_from_slice(&self.head);
         let filled = fill(value);
