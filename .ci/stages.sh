@@ -16,8 +16,11 @@ CI_SEED=${CI_SEED:-$(git rev-parse HEAD)}
 PROPTEST_RNG_SEED=$(cksum <<<"$CI_SEED" | cut -d ' ' -f 1)
 # Most tests wait for servers, so more than one runs per core.
 export CI_SEED PROPTEST_RNG_SEED RUST_TEST_THREADS=${RUST_TEST_THREADS:-$((3 * $(nproc)))}
+export FULL_SWEEPS=1
 unset PLANTED_BUG KVCTL_IO_THREADS
 DEBUG=$CARGO_TARGET_DIR/debug
+# This file contains the path of the test program `servers`.
+SERVERS_PATH=$CARGO_TARGET_DIR/ci/servers-path
 
 fuzz_stages() { basename -s .rs fuzz/fuzz_targets/*.rs | sed 's/^/fuzz-/'; }
 
@@ -63,7 +66,21 @@ require_release() {
 # All stages select the whole workspace, because cargo would otherwise choose other features and
 # compile the crates again.
 cargo_test() { cargo test --workspace --locked "$@"; }
-build_programs() { cargo build --workspace --locked --bins --tests; }
+
+# Once the commit tier has built the programs, its stages do not call cargo for them. They would
+# wait for the lock of a background stage.
+build_programs() {
+    [ -z "${CI_PROGRAMS_BUILT:-}" ] || return 0
+    cargo build --workspace --locked --profile test --bins --tests \
+        --message-format json-render-diagnostics |
+        sed -n 's|.*"executable":"\([^"]*/servers-[^"/]*\)".*|\1|p' >"$SERVERS_PATH"
+}
+
+# test_servers FILTER...: runs tests of the suite `servers`.
+test_servers() {
+    build_programs
+    (cd tests && "$(<"$SERVERS_PATH")" "$@")
+}
 
 # Copies the output of a program, and marks its last line as the counts of the stage.
 count_last_line() { tee -a /dev/stderr | tail -n 1 | sed 's/^/count: /'; }
@@ -129,21 +146,17 @@ stage_rustdoc() {
     RUSTDOCFLAGS="-D warnings" cargo doc --workspace --all-features --no-deps --locked
 }
 
-# Runs the unit tests and the golden scripts.
-stage_unit_tests() { cargo_test --no-fail-fast --lib --test scripts; }
+# Runs the unit tests, with samples of their sweeps, and the golden scripts.
+stage_unit_tests() { FULL_SWEEPS=0 cargo_test --no-fail-fast --lib --test scripts; }
 
-# Runs the test command of the README, without I/O threads.
+# Runs the test command of the README, with full sweeps and without I/O threads.
 stage_tests() { KVCTL_IO_THREADS=0 cargo_test --no-fail-fast; }
 
 # Restarts and reconfigures the members of one cluster with I/O threads.
-stage_one_cluster() {
-    KVCTL_IO_THREADS=2 cargo_test --test servers -- etcd_api::cluster::
-}
+stage_one_cluster() { KVCTL_IO_THREADS=2 test_servers etcd_api::cluster::; }
 
 # Runs the suites of the front ends with I/O threads.
-stage_io_threads() {
-    KVCTL_IO_THREADS=2 cargo_test --test servers -- etcd_api:: watch:: bad_bytes:: failover::
-}
+stage_io_threads() { KVCTL_IO_THREADS=2 test_servers etcd_api:: watch:: bad_bytes:: failover::; }
 
 # Runs the demo with and without I/O threads.
 stage_demo() {
@@ -182,7 +195,7 @@ stage_backup_minio() {
     local programs
     has micromamba || skip "needs micromamba"
     programs=$(conda_package minio-server 2025.01.20.14.49.07)
-    MINIO_BIN=$programs/minio cargo_test --test servers -- --nocapture extractions_from_s3
+    MINIO_BIN=$programs/minio test_servers --nocapture extractions_from_s3
 }
 
 # Tests the web UI in Chromium.

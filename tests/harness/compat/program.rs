@@ -80,6 +80,7 @@ fn build(name: &str, sources: &Path) -> Result<PathBuf, String> {
     eprintln!("building kvctl as of {name}");
     let mut cargo = Command::new(env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
     cargo.args(["build", "--locked", "--quiet", "-p", "kvctl"]);
+    cargo.arg("--config").arg(repository().join(".cargo/config.toml"));
     cargo.args(PROFILE.map(|setting| format!("--config=profile.dev.{setting}")));
     cargo.current_dir(sources).env("CARGO_TARGET_DIR", sources.join("target"));
     match cargo.status().is_ok_and(|it| it.success()) {
