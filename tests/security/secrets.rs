@@ -162,7 +162,7 @@ fn outdate_s3(site: &Site, kvctl: &str) {
     };
     eventually("the logs to be truncated", LIMIT, || {
         // The condition fails, so the log grows while the snapshots stay small.
-        let write = format!("head -c 1000000 /dev/zero | {kvctl} set {KEY} - --if-absent");
+        let write = format!("head -c 40000 /dev/urandom | {kvctl} set {KEY} - --if-absent");
         site.sh(&write).expect_code(CONDITION_FAILED);
         events.iter().all(has_discarded).then_some(())
     });

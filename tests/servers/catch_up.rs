@@ -7,7 +7,6 @@ use verify::cluster::{Cluster, Run};
 use verify::load::{Load, found};
 
 const KVCTL: &str = env!("CARGO_BIN_EXE_kvctl-under-test");
-const ENTRIES: u64 = 100_000;
 const WRITERS: usize = 512;
 const LIMIT: Duration = Duration::from_secs(300);
 
@@ -16,8 +15,8 @@ fn keys(run: Run) -> u64 {
     run.expect_code(0).stdout.trim().parse().unwrap()
 }
 
-/// Writes `ENTRIES` keys, each with a request of its own.
-fn fill(cluster: &Cluster) {
+/// Writes `count` keys, each with a request of its own.
+fn fill(cluster: &Cluster, count: u64) {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     let client = cluster.client_at(&cluster.leader());
     runtime.block_on(async {
@@ -25,7 +24,7 @@ fn fill(cluster: &Cluster) {
         for first in (0..).take(WRITERS) {
             let client = client.clone();
             writers.spawn(async move {
-                for number in (first..ENTRIES).step_by(WRITERS) {
+                for number in (first..count).step_by(WRITERS) {
                     client.set(format!("key/{number}"), "value").await.unwrap();
                 }
             });
@@ -35,11 +34,12 @@ fn fill(cluster: &Cluster) {
 }
 
 #[test]
-fn a_server_100000_entries_behind_catches_up_while_writes_go_on() {
+fn a_server_that_is_far_behind_catches_up_while_writes_go_on() {
     let mut cluster = Cluster::started(KVCTL, 3);
     let behind = cluster.follower();
     cluster.server_mut(&behind).kill();
-    fill(&cluster);
+    let entries = sweep::size(100_000, 20_000);
+    fill(&cluster, entries);
 
     let addresses: Vec<SocketAddrV4> = cluster.servers().iter().map(|it| it.address()).collect();
     let load = Load::start(&addresses, 4, LIMIT);
@@ -55,6 +55,6 @@ fn a_server_100000_entries_behind_catches_up_while_writes_go_on() {
         keys(cluster.kvctl_at(address, &count))
     };
     let held = held_by(&behind);
-    assert!(held >= ENTRIES, "it holds {held} keys only");
+    assert!(held >= entries, "it holds {held} keys only");
     assert_eq!(held, held_by(&cluster.leader()), "it holds what the leader holds");
 }

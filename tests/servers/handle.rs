@@ -141,8 +141,9 @@ async fn writes_are_applied_once_while_leaders_are_killed(
 }
 
 #[tokio::test]
-async fn a_hundred_thousand_forwarded_writes_are_applied_once_while_ten_leaders_are_killed() {
-    writes_are_applied_once_while_leaders_are_killed(0, 100_000, 10).await;
+async fn forwarded_writes_are_applied_once_while_leaders_are_killed() {
+    let (writes, kills) = sweep::size((100_000, 10), (10_000, 4));
+    writes_are_applied_once_while_leaders_are_killed(0, writes, kills).await;
 }
 
 #[tokio::test]

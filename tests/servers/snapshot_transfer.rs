@@ -10,6 +10,7 @@
 //!     cargo test --release -p verify --test servers snapshot_transfer:: -- --nocapture
 //! ```
 
+use std::hash::{BuildHasher, RandomState};
 use std::net::SocketAddrV4;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -216,6 +217,9 @@ fn a_snapshot_arrives_though_its_connection_is_cut_and_its_receiver_killed() {
     cluster.wait_until_level(LIMIT);
     assert_eq!(state(&cluster, &leader), state(&cluster, &receiver));
     println!("{passed} bytes passed for a file of {bytes}; begun or resumed at {offsets:?}");
+    if std::env::var_os("SNAPSHOT_TEST_MIB").is_none() {
+        return;
+    }
     // As many again with nothing to transfer: both have their share of connecting and compacting.
     let calm = Writers::start(&addresses, writers);
     calm.wait_for(during.len() as u64);
@@ -236,12 +240,13 @@ fn snapshots_under_load_cost_no_election() {
     let before = term(&cluster);
     let addresses: Vec<SocketAddrV4> = cluster.servers().iter().map(|it| it.address()).collect();
     let load = Writers::start(&addresses, 4);
-    // The same keys again and again: the state stays small, and snapshots are due often.
-    for _ in 0..6 {
-        fill(&addresses, "state", 8);
-    }
+    // The state stays small, so snapshots are due often. The log cannot compress this value.
+    let value: Vec<u8> =
+        (0..16 << 10).flat_map(|_| RandomState::new().hash_one(0).to_le_bytes()).collect();
+    fill(&addresses, "state", 8);
     for server in cluster.servers() {
         eventually("several snapshots", LIMIT, || {
+            cluster.kvctl_with_input(&["set", "large", "-"], &value).expect_code(0);
             (told(&cluster, server.id(), "snapshot").len() >= 3).then_some(())
         });
     }

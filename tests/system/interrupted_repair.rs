@@ -167,13 +167,11 @@ fn killed_at_every_call(damage: Damage) {
     let expected = tree(&directory);
     assert!(expected.contains_key(&log.join(MARK)));
     assert!(expected.contains_key(&directory.join("log.backup-1")));
-    let (mut kills, mut number) = (0, 0);
+    let mut kills = 0;
     for call in CALLS {
-        loop {
-            number += 1;
+        for number in sweep::sample(1.., 5) {
             put_back(&directory, &before);
             if !is_killed_at(&log, call, number) {
-                number = 0;
                 break;
             }
             kills += 1;
@@ -189,7 +187,7 @@ fn killed_at_every_call(damage: Damage) {
         }
     }
     println!("{kills} kills");
-    assert!(kills > 30, "{kills}");
+    assert!(kills > sweep::size(30, 6), "{kills}");
 }
 
 fn half_made_copies() {

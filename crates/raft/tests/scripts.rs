@@ -1,7 +1,7 @@
 //! Golden scripts: the specification of the protocol, told as stories. Each file under `scripts/`
 //! is a list of commands to a cluster of nodes, each followed by what came out of it. A run
-//! repeats the commands and compares. `UPDATE_SCRIPTS=1 cargo test -p raft --test scripts` writes
-//! what comes out now; read the difference before you keep it.
+//! repeats the commands and compares. `UPDATE_SCRIPTS=1 cargo test --workspace --test scripts`
+//! writes what comes out now; read the difference before you keep it.
 
 #![allow(clippy::expect_used, reason = "a broken harness should say so at once")]
 #![allow(unreachable_pub, reason = "the harness is a module of this one test")]

@@ -149,6 +149,7 @@ impl<'a> Site<'a> {
         let program = programs.get(name).ok_or_else(|| Trouble::new(name, "it was not built"))?;
         let mut command = Command::new(program);
         command.current_dir(self.build.tree.root()).env_remove(planted::VARIABLE);
+        command.env("FULL_SWEEPS", "1");
         command.envs(self.bug.map(|bug| (planted::VARIABLE, bug)));
         Ok(command)
     }

@@ -106,7 +106,12 @@ impl Cluster {
         let directory = TempDir::with_prefix_in("kvctl-test-", parent);
         let directory = directory.expect("a directory can be made");
         let addresses = free_addresses(settings.servers);
-        Cluster::at(program, directory, &addresses, &timing::with_election(&settings.extra))
+        let mut extra = timing::with_election(&settings.extra);
+        // A server reads its whole last segment when it starts. Benchmarks keep the default.
+        if !extra.contains("[wal]") && !extra.contains(PRODUCT_TIMING) {
+            extra.push_str("\n[wal]\nsegment = \"16MiB\"\n");
+        }
+        Cluster::at(program, directory, &addresses, &extra)
     }
 
     /// A cluster whose servers listen at these addresses, and whose data lies in this directory or

@@ -121,7 +121,7 @@ fn write_during(client: &Client, faults: impl FnOnce(&dyn Fn())) -> Written {
     })
 }
 
-/// `storage_fault` is called once in each of four rounds.
+/// `storage_fault` is called once in each round.
 fn check_extractions(
     cluster: &mut Cluster,
     archive: &Archive,
@@ -132,7 +132,7 @@ fn check_extractions(
     let mut backup = archive.run(cluster, &options);
     backup.wait_for_text("wrote a base");
     let written = write_during(&cluster.client_at("s1"), |wait_for_writes| {
-        for round in 0..4 {
+        for round in 0..sweep::size(4, 3) {
             storage_fault(cluster, round, wait_for_writes);
             let leader = cluster.leader();
             cluster.server_mut(&leader).kill();
@@ -169,7 +169,8 @@ fn check_extractions(
 #[test]
 fn extractions_from_a_directory_equal_the_history() {
     let archive = Archive::directory("archive");
-    check_extractions(&mut started(3), &archive, ("--interval 300ms", 100), |_, _, wait| wait());
+    let settings = ("--interval 300ms", sweep::size(100, 10));
+    check_extractions(&mut started(3), &archive, settings, |_, _, wait| wait());
 }
 
 #[test]
@@ -180,7 +181,7 @@ fn extractions_from_s3_equal_the_history() {
     // MinIO lists 1,000 objects in a page.
     let (outage, settings) = match bucket.is_real() {
         true => (Duration::from_mins(1), ("--interval 10ms", 100)),
-        false => (Duration::ZERO, ("--interval 300ms", 10)),
+        false => (Duration::ZERO, ("--interval 300ms", sweep::size(10, 3))),
     };
     check_extractions(&mut cluster, &archive, settings, |cluster, round, wait_for_writes| {
         let (start, fault) = (Instant::now(), [Fault::None, Fault::Down, Fault::Flaky][round % 3]);

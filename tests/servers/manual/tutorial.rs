@@ -13,10 +13,6 @@ use verify::transcript::matches;
 const KVCTL: &str = env!("CARGO_BIN_EXE_kvctl-under-test");
 const PAGE: &str = "docs/using/TUTORIAL.md";
 
-/// The experiments in frozen time are repeated in so many demos, of which some run at once.
-const REPETITIONS: usize = 20;
-const DEMOS_AT_ONCE: usize = 5;
-
 /// A command, and the lines that the page shows after it.
 type Step = (String, String);
 
@@ -121,12 +117,13 @@ fn without_numbers(line: &str) -> String {
 fn the_experiments_in_frozen_time_have_the_same_narration_every_time() {
     let steps = steps_after("kvctl demo");
     let steps = &steps[steps.iter().position(|(line, _)| line == ".freeze").unwrap()..];
-    let repeat = || (0..REPETITIONS / DEMOS_AT_ONCE).map(|_| frozen_narration(steps)).collect();
+    let (demos_at_once, rounds) = sweep::size((5, 4), (2, 1));
+    let repeat = || (0..rounds).map(|_| frozen_narration(steps)).collect();
     let runs: Vec<Vec<String>> = std::thread::scope(|scope| {
-        let threads: Vec<_> = (0..DEMOS_AT_ONCE).map(|_| scope.spawn(repeat)).collect();
+        let threads: Vec<_> = (0..demos_at_once).map(|_| scope.spawn(repeat)).collect();
         threads.into_iter().flat_map(|it| -> Vec<_> { it.join().unwrap() }).collect()
     });
-    assert_eq!(runs.len(), REPETITIONS);
+    assert_eq!(runs.len(), demos_at_once * rounds);
     for outcome in ["is still active", "already voted", "s1 uncommitted", "s2 truncated"] {
         assert!(runs[0].iter().any(|line| line.contains(outcome)), "{outcome}");
     }

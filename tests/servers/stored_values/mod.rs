@@ -18,7 +18,7 @@ use self::server::{BIG_KEYS, CAUSE, Loads, Server, large};
 
 /// Each operation of these kinds with a new server, so that no load of an earlier one is in flight.
 fn cases(kinds: &[Kind]) -> impl Iterator<Item = (Operation, Server)> {
-    operations(kinds).into_iter().map(|operation| {
+    sweep::sample(operations(kinds), 7).map(|operation| {
         // The output of a failed test ends with the name of the operation.
         println!("{}", operation.name);
         (operation, Server::start())
@@ -108,7 +108,7 @@ fn a_read_fails_while_its_values_cannot_be_loaded_and_then_works_again() {
 
 #[test]
 fn a_write_whose_results_cannot_be_loaded_has_an_unknown_outcome() {
-    for operation in operations(&[Write]) {
+    for operation in sweep::sample(operations(&[Write]), 4) {
         for loads in failures(&operation) {
             println!("{} with {loads:?}", operation.name);
             let server = Server::start();

@@ -82,7 +82,7 @@ mod tests {
     #[test]
     fn a_run_repeats_event_by_event_watched_or_not() {
         let mut comparison = Comparison::default();
-        for seed in 1..=5 {
+        for seed in sweep::size(1..=5, 2..=3) {
             let script = Script::draw(seed, &Allowed::ALL);
             let run = |watch| run_script(&script, Switches::default(), watch);
             comparison.compare(seed, &run(Watch::Nothing), &run(Watch::Schedule));

@@ -222,7 +222,7 @@ mod tests {
 
     #[test]
     fn a_seed_is_a_story_that_repeats() {
-        for seed in 1..=3 {
+        for seed in sweep::size(1..=3, 2..=3) {
             let first = run(seed, Watch::Nothing).unwrap_or_else(|failure| panic!("{failure}"));
             let second = run(seed, Watch::Story).unwrap_or_else(|failure| panic!("{failure}"));
             assert_eq!(first, second, "seed {seed}");
@@ -232,7 +232,7 @@ mod tests {
     /// Whatever was drawn while a run went on can be written down, read, and run again.
     #[test]
     fn a_script_repeats_what_was_drawn() {
-        for seed in 1..=6 {
+        for seed in sweep::size(1..=6, 2..=3) {
             let drawn = Script::draw(seed, &Allowed::ALL);
             let (result, world) = run_world(&drawn, Switches::default(), Watch::Schedule);
             result.unwrap_or_else(|broken| panic!("seed {seed}: {broken}"));
@@ -252,7 +252,7 @@ mod tests {
     fn what_may_not_happen_does_not_and_the_rest_does() {
         let only = Allowed::only(vec![FaultKind::Kill, FaultKind::Membership]);
         let mut sum: BTreeMap<&str, u64> = BTreeMap::new();
-        for seed in 1..=4 {
+        for seed in sweep::size(1..=4, 2..=4) {
             let outcome = run_with(seed, &only, Switches::default(), Watch::Nothing);
             let outcome = outcome.unwrap_or_else(|failure| panic!("{failure}"));
             for (name, count) in outcome.faults {

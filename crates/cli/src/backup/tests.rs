@@ -257,7 +257,7 @@ fn steps() -> impl Strategy<Value = Vec<(bool, Step)>> {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(100))]
+    #![proptest_config(ProptestConfig::with_cases(sweep::size(100, 15)))]
 
     #[test]
     fn two_writers_that_crash_never_lose_a_kept_moment(steps in steps()) {

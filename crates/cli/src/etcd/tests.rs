@@ -327,7 +327,7 @@ fn table(heading: &str, groups: &[Group]) -> String {
 
 #[test]
 fn the_manual_has_the_tables_of_flags() {
-    const UPDATE: &str = "UPDATE_DOCS=1 cargo test -p kvctl --lib tables_of_flags";
+    const UPDATE: &str = "UPDATE_DOCS=1 cargo test --workspace --lib tables_of_flags";
     let names: BTreeSet<&str> = flags::all().map(|flag| flag.name).collect();
     assert_eq!(names.len(), flags::all().count(), "a flag is listed twice");
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/reference/ETCD_FLAGS.md");

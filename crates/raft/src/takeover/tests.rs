@@ -283,7 +283,8 @@ impl World {
 #[test]
 fn one_state_is_decided_and_has_every_committed_entry() {
     let mut decided_under_faults = 0;
-    for seed in 0..3000 {
+    let seeds = sweep::size(3000, 600);
+    for seed in 0..seeds {
         let run = || {
             let mut world = World::new(seed);
             (0..300).for_each(|step| world.step(step >= 20));
@@ -293,7 +294,10 @@ fn one_state_is_decided_and_has_every_committed_entry() {
             was_decided
         };
         let was_decided = std::panic::catch_unwind(run);
-        decided_under_faults += u32::from(was_decided.unwrap_or_else(|_| panic!("seed {seed}")));
+        decided_under_faults += u64::from(was_decided.unwrap_or_else(|_| panic!("seed {seed}")));
     }
-    assert!(decided_under_faults > 1000, "only {decided_under_faults} runs decide under faults");
+    assert!(
+        decided_under_faults > seeds / 3,
+        "only {decided_under_faults} runs decide under faults"
+    );
 }

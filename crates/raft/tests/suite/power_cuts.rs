@@ -3,7 +3,7 @@
 //! leave and lose their disks, and leaders hand over. After every run nothing acknowledged is
 //! missing, all state machines agree, and no read was stale.
 //!
-//! `POWER_CUTS_SEEDS=1000 cargo test -p raft --test suite power_cuts` runs more;
+//! `POWER_CUTS_SEEDS=1000 cargo test --workspace --test suite power_cuts` runs more;
 //! `POWER_CUTS_SEED=7` runs one.
 
 #![allow(clippy::expect_used, reason = "a broken harness should say so at once")]

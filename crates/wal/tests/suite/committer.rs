@@ -215,7 +215,7 @@ fn after_a_panic_of_the_observer_everyone_is_refused_and_nobody_sleeps() {
 
 #[test]
 fn what_was_acknowledged_while_segments_were_made_ahead_is_there_afterwards() {
-    for round in 0..20 {
+    for round in 0..sweep::size(20, 3) {
         let directory = tempfile::tempdir().unwrap();
         let disk = RealDisk::open(directory.path()).unwrap();
         let wal = Wal::create(disk, options(16 * 1024)).unwrap();

@@ -108,7 +108,8 @@ fn every_crash_point(seed: u64, steps: u64) -> Tried {
 #[test]
 fn acknowledged_is_recovered_for_every_crash_point_and_every_subset_of_sectors() {
     let mut all = Tried::default();
-    for seed in 0..5 {
+    let seeds = sweep::size(5, 1);
+    for seed in 0..seeds {
         let tried = every_crash_point(seed, 50);
         let points = tried.points;
         assert!(points > 30, "seed {seed} lived through {points} operations only");
@@ -117,7 +118,7 @@ fn acknowledged_is_recovered_for_every_crash_point_and_every_subset_of_sectors()
         all.samples += tried.samples;
         all.mangled += tried.mangled;
     }
-    assert!(all.subsets > 1_000, "only {} subsets were tried", all.subsets);
+    assert!(all.subsets > 200 * seeds, "only {} subsets were tried", all.subsets);
     // After each of them the power goes a second time.
     tell(&[
         ("crash points", all.points),

@@ -45,7 +45,8 @@ fn every_flipped_bit_is_reported_and_none_shortens_the_log_in_silence() {
         let is_last = file == sample.last_file();
         for (byte, held) in original.iter().enumerate() {
             // All zeros behind the last batch are alike: one bit of each byte will do there.
-            let bits = if byte < used + 16 { 0..8 } else { byte % 8..byte % 8 + 1 };
+            let one_bit = byte % 8..byte % 8 + 1;
+            let bits = if byte < used + 16 { sweep::size(0..8, one_bit) } else { one_bit };
             for bit in bits {
                 let medium = sample.medium.fork();
                 medium.corrupt(&file, |contents| contents[byte] ^= 1 << bit);
@@ -86,7 +87,10 @@ fn every_flipped_bit_is_reported_and_none_shortens_the_log_in_silence() {
             }
         }
     }
-    assert!(told.iter().all(|count| *count > 100), "each answer was given: {told:?}");
+    assert!(
+        told.iter().all(|count| *count > sweep::size(100, 12)),
+        "each answer was given: {told:?}"
+    );
     let [refused, lost, mended, torn] = told;
     tell(&[
         ("flipped bits", flips),

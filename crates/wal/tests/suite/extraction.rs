@@ -369,7 +369,8 @@ fn a_transient_io_error_is_never_reported_as_a_gap() {
         [(OperationKind::Open, Fault::Error(24)), (OperationKind::Read, Fault::EIO)]
     {
         let mut errors = 0;
-        for (at, run) in (0..probe.count(Some(kind))).flat_map(|at| [(at, 1), (at, 2)]) {
+        let calls = sweep::sample(0..probe.count(Some(kind)), 5);
+        for (at, run) in calls.flat_map(|at| [(at, 1), (at, 2)]) {
             let medium = medium.fork();
             let inspector = Inspector::open(medium.disk()).unwrap();
             (at..at + run).for_each(|after| medium.inject(after, Some(kind), fault));

@@ -180,7 +180,7 @@ fn no_flipped_bit_costs_more_than_its_batch_or_makes_a_wrong_entry_certain() {
     intact.assert_complete(&model, "intact");
     assert_eq!(intact.report.gaps, []);
     for batch in &batches {
-        for offset in batch.bytes.clone() {
+        for offset in sweep::sample(batch.bytes.clone(), 4) {
             let payload = batch.payloads.iter().find(|(_, bytes)| bytes.contains(&offset));
             let is_header = offset < batch.bytes.start + 32;
             for bit in (0..8).filter(|bit| is_header || offset % 8 == *bit) {

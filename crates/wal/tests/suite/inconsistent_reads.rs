@@ -66,7 +66,7 @@ fn files_that_cannot_be_opened_for_a_while_cost_nothing_and_are_no_damage() {
     let (medium, options, wal) = grown(40);
     let acknowledged = observe(&wal);
     drop(wal);
-    for run in [1, 2, 4, 1000] {
+    for run in sweep::size(vec![1, 2, 4, 1000], vec![2]) {
         fail_in_a_row(&medium, &options, &acknowledged, run);
     }
 }

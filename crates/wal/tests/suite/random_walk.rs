@@ -71,12 +71,12 @@ fn live_many(seeds: u64, fsync: Fsync) {
 
 #[test]
 fn a_log_survives_power_cuts_at_any_moment_of_any_life() {
-    live_many(200, Fsync::Always);
+    live_many(sweep::size(200, 40), Fsync::Always);
 }
 
 #[test]
 fn without_syncs_a_power_cut_leaves_an_earlier_state_and_never_looks_like_damage() {
-    live_many(150, Fsync::UnsafeNever);
+    live_many(sweep::size(150, 30), Fsync::UnsafeNever);
 }
 
 #[test]

@@ -199,7 +199,7 @@ fn a_salvage_goes_on_to_the_same_end_wherever_the_power_was_cut() {
         let Some(whole) = uninterrupted(&sample, &damaged) else { continue };
         logs += 1;
         let mut seen = None;
-        for at in 0..whole.operations {
+        for at in sweep::sample(0..whole.operations, 4) {
             let medium = damaged.medium.fork();
             let inspector = Inspector::open(medium.disk()).unwrap();
             medium.inject(at, None, Fault::PowerOff);
@@ -234,7 +234,7 @@ fn a_salvage_that_a_refused_operation_ended_can_be_run_again() {
     for damaged in damaged_logs(&sample) {
         let Some(whole) = uninterrupted(&sample, &damaged) else { continue };
         let mut seen = None;
-        for at in 0..whole.operations {
+        for at in sweep::sample(0..whole.operations, 4) {
             let medium = damaged.medium.fork();
             let inspector = Inspector::open(medium.disk()).unwrap();
             medium.inject(at, None, Fault::EIO);

@@ -163,7 +163,7 @@ mod tests {
 
     #[test]
     fn a_large_store_follows_the_model() {
-        for seed in 1..=4 {
+        for seed in 1..=sweep::size(4, 1) {
             assert_eq!(Standalone::new(seed).run(), Ok(()), "seed {seed}");
         }
     }

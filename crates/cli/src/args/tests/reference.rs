@@ -1,5 +1,5 @@
 //! Generates `docs/reference/CLI.md` from the clap definitions, and tests that the file is up to
-//! date. `UPDATE_DOCS=1 cargo test -p kvctl --lib reference` rewrites it.
+//! date. `UPDATE_DOCS=1 cargo test --workspace --lib reference` rewrites it.
 
 use std::path::Path;
 
@@ -7,7 +7,7 @@ use clap::{Arg, ArgAction, Command};
 
 use crate::args::{self, COMMAND_LINE_ONLY, GROUPS};
 
-const UPDATE: &str = "UPDATE_DOCS=1 cargo test -p kvctl --lib reference";
+const UPDATE: &str = "UPDATE_DOCS=1 cargo test --workspace --lib reference";
 
 const INTRODUCTION: &str = "\
 `kvctl COMMAND --help` prints the same help in a terminal. `kvctl help topics` lists longer guides,

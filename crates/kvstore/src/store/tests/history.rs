@@ -236,7 +236,7 @@ fn a_snapshot_with_any_byte_changed_is_refused() {
     log.compact(3);
     let whole = written(&log.store);
     for at in 0..whole.len() {
-        for bit in 0..8 {
+        for bit in sweep::size(0..8, at % 8..at % 8 + 1) {
             let mut bytes = whole.clone();
             bytes[at] ^= 1 << bit;
             assert!(Store::restore(&mut &bytes[..]).is_err(), "bit {bit} of byte {at}");

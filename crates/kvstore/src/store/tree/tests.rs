@@ -131,6 +131,8 @@ fn bound(kind: u8, key: &[u8]) -> Bound<&[u8]> {
 }
 
 proptest! {
+    #![proptest_config(ProptestConfig::with_cases(sweep::size(256, 64)))]
+
     #[test]
     fn whatever_is_done_it_holds_what_an_ordered_map_holds(
         first in prop::collection::vec(step(), 0..600),

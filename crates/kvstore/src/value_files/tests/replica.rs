@@ -194,7 +194,7 @@ fn a_power_failure_at_any_operation_loses_no_acknowledged_value() {
     run(&mut server, &mut seeds).unwrap();
     assert!(server.store().value_files().unwrap().usage().collected_bytes > 0);
 
-    for operation in 0..disk.count(None) - before {
+    for operation in sweep::sample(0..disk.count(None) - before, 6) {
         let (disk, mut seeds) = (SimDisk::new(), 0..56);
         let mut server = filled(&disk, 0);
         disk.inject(operation, None, Fault::PowerOff);

@@ -93,7 +93,7 @@ fn servers_that_need_the_whole_list_may_agree_first() {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(1000))]
+    #![proptest_config(ProptestConfig::with_cases(sweep::size(1000, 200)))]
 
     #[test]
     fn exactly_one_cluster_is_created_whatever_each_server_sees(

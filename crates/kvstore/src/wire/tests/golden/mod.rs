@@ -3,7 +3,7 @@
 //! each other, since both were built from the same sources; old programs hear garbage.
 //!
 //! `released.txt` has a line for each message, command and snapshot of protocol versions 3 to 6 and
-//! feature levels 0 to 4. A checksum freezes it. `ADD_BYTES=1 cargo test -p kvstore --lib golden`
+//! feature levels 0 to 4. A checksum freezes it. `ADD_BYTES=1 cargo test --workspace --lib golden`
 //! writes all other examples to `unreleased.txt`. They need a later protocol version or feature
 //! level, and move to `released.txt` when that is released.
 
