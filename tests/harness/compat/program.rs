@@ -13,7 +13,8 @@ const RELEASES: [&str; 4] = ["45441be", "2da1591", "3e2dbf6c", "56426cb5"];
 
 /// Settings that make the `dev` profile of a release as cheap to build as possible. Hashes and
 /// cryptography keep their optimization if the release names them.
-const PROFILE: [&str; 8] = [
+const PROFILE: [&str; 9] = [
+    "codegen-units=4",
     "debug=false",
     "debug-assertions=false",
     "incremental=false",
@@ -80,7 +81,6 @@ fn build(name: &str, sources: &Path) -> Result<PathBuf, String> {
     eprintln!("building kvctl as of {name}");
     let mut cargo = Command::new(env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
     cargo.args(["build", "--locked", "--quiet", "-p", "kvctl"]);
-    cargo.arg("--config").arg(repository().join(".cargo/config.toml"));
     cargo.args(PROFILE.map(|setting| format!("--config=profile.dev.{setting}")));
     cargo.current_dir(sources).env("CARGO_TARGET_DIR", sources.join("target"));
     match cargo.status().is_ok_and(|it| it.success()) {
