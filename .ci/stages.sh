@@ -70,7 +70,7 @@ cargo_test() { cargo test --workspace --locked "$@"; }
 # Once the commit tier has built the programs, its stages do not call cargo for them. They would
 # wait for the lock of a background stage.
 build_programs() {
-    [ -z "${CI_PROGRAMS_BUILT:-}" ] || return 0
+    [ -z "${CI_IN_COMMIT_TIER:-}" ] || return 0
     cargo build --workspace --locked --profile test --bins --tests \
         --message-format json-render-diagnostics |
         sed -n 's|.*"executable":"\([^"]*/servers-[^"/]*\)".*|\1|p' >"$SERVERS_PATH"
@@ -217,10 +217,13 @@ stage_sim_quick() { cargo run --profile sim --locked -p sim -- --seeds 50 --by "
 # injected bug is behind a switch. `determinism` checks that it behaves like the normal build.
 SEARCHES=$CARGO_TARGET_DIR/bugs/target/sim
 
+# One codegen unit takes a quarter less CPU time, but leaves cores idle unless other stages run.
+bugs() { RUSTFLAGS=${RUSTFLAGS:-}${CI_IN_COMMIT_TIER:+ -Ccodegen-units=1} "$DEBUG/bugs" "$@"; }
+
 # Builds the simulator and the model checker with all injected bugs switched off.
 stage_sim_build() {
     build_programs
-    "$DEBUG/bugs" --build
+    bugs --build
 }
 
 # Simulates 250 seeds.
@@ -251,7 +254,7 @@ stage_determinism() {
 # detect_bugs ARGUMENT...: the limit is generous because a rare bug can need many seeds.
 detect_bugs() {
     build_programs
-    "$DEBUG/bugs" --by "$CI_SEED" --patience 240 "$@" | count_last_line
+    bugs --by "$CI_SEED" --patience 240 "$@" | count_last_line
 }
 
 # Checks that the simulator detects two injected bugs: the canary, and one that the seed selects.
