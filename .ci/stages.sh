@@ -78,8 +78,10 @@ build_programs() {
 
 # test_servers FILTER...: runs tests of the suite `servers`.
 test_servers() {
+    local program
     build_programs
-    (cd tests && "$(<"$SERVERS_PATH")" "$@")
+    program=$(<"$SERVERS_PATH")
+    (cd tests && "$program" "$@")
 }
 
 # Copies the output of a program, and marks its last line as the counts of the stage.
@@ -153,7 +155,9 @@ stage_unit_tests() { FULL_SWEEPS=0 cargo_test --no-fail-fast --lib --test script
 stage_tests() { KVCTL_IO_THREADS=0 cargo_test --no-fail-fast; }
 
 # Restarts and reconfigures the members of one cluster with I/O threads.
-stage_one_cluster() { KVCTL_IO_THREADS=2 test_servers etcd_api::cluster::; }
+stage_one_cluster() {
+    KVCTL_IO_THREADS=2 cargo_test --test servers -- etcd_api::cluster::
+}
 
 # Runs the suites of the front ends with I/O threads.
 stage_io_threads() { KVCTL_IO_THREADS=2 test_servers etcd_api:: watch:: bad_bytes:: failover::; }
@@ -218,7 +222,9 @@ stage_sim_quick() { cargo run --profile sim --locked -p sim -- --seeds 50 --by "
 SEARCHES=$CARGO_TARGET_DIR/bugs/target/sim
 
 # One codegen unit takes a quarter less CPU time, but leaves cores idle unless other stages run.
-bugs() { RUSTFLAGS=${RUSTFLAGS:-}${CI_IN_COMMIT_TIER:+ -Ccodegen-units=1} "$DEBUG/bugs" "$@"; }
+bugs() {
+    env ${CI_IN_COMMIT_TIER:+"RUSTFLAGS=${RUSTFLAGS:-} -Ccodegen-units=1"} "$DEBUG/bugs" "$@"
+}
 
 # Builds the simulator and the model checker with all injected bugs switched off.
 stage_sim_build() {

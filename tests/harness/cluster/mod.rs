@@ -107,9 +107,9 @@ impl Cluster {
         let directory = directory.expect("a directory can be made");
         let addresses = free_addresses(settings.servers);
         let mut extra = timing::with_election(&settings.extra);
-        // A server reads its whole last segment when it starts. Benchmarks keep the default.
+        // A server reads its whole last segment when it starts. CI and benchmarks keep the default.
         if !extra.contains("[wal]") && !extra.contains(PRODUCT_TIMING) {
-            extra.push_str("\n[wal]\nsegment = \"16MiB\"\n");
+            extra.push_str(sweep::size("", "\n[wal]\nsegment = \"16MiB\"\n"));
         }
         Cluster::at(program, directory, &addresses, &extra)
     }
