@@ -76,14 +76,6 @@ build_programs() {
         sed -n 's|.*"executable":"\([^"]*/servers-[^"/]*\)".*|\1|p' >"$SERVERS_PATH"
 }
 
-# test_servers FILTER...: runs tests of the suite `servers`.
-test_servers() {
-    local program
-    build_programs
-    program=$(<"$SERVERS_PATH")
-    (cd tests && "$program" "$@")
-}
-
 # Copies the output of a program, and marks its last line as the counts of the stage.
 count_last_line() { tee -a /dev/stderr | tail -n 1 | sed 's/^/count: /'; }
 
@@ -160,7 +152,12 @@ stage_one_cluster() {
 }
 
 # Runs the suites of the front ends with I/O threads.
-stage_io_threads() { KVCTL_IO_THREADS=2 test_servers etcd_api:: watch:: bad_bytes:: failover::; }
+stage_io_threads() {
+    local program
+    build_programs
+    program=$(<"$SERVERS_PATH")
+    (cd tests && KVCTL_IO_THREADS=2 "$program" etcd_api:: watch:: bad_bytes:: failover::)
+}
 
 # Runs the demo with and without I/O threads.
 stage_demo() {
@@ -199,7 +196,7 @@ stage_backup_minio() {
     local programs
     has micromamba || skip "needs micromamba"
     programs=$(conda_package minio-server 2025.01.20.14.49.07)
-    MINIO_BIN=$programs/minio test_servers --nocapture extractions_from_s3
+    MINIO_BIN=$programs/minio cargo_test --test servers -- --nocapture extractions_from_s3
 }
 
 # Tests the web UI in Chromium.
