@@ -7,7 +7,7 @@ use std::ops::ControlFlow;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use verify::cluster::{Cluster, Run, clean_command, expect_refusal, run};
+use verify::cluster::{Cluster, Run, clean_command, run};
 use verify::rot::flip;
 use wal::{Health, Inspector, Item, ReadOnlyDisk, Record};
 
@@ -179,11 +179,9 @@ fn a_server_without_anybody_to_ask_says_so_and_serves_nothing() {
     let data = data_of(&cluster, "s1");
     assert_eq!(damage(&data, |place| place.index == 5), 1);
 
-    cluster.start("s1");
-    cluster.server("s1").events().wait_for_event("irreparable", LIMIT);
-    expect_refusal(7, || cluster.kvctl(&["--timeout", "5s", "get", "key-9"]));
-    let status = cluster.kvctl(&["status"]).expect_code(0);
-    assert!(status.stderr.contains("1 log entry is damaged"), "{}", status.stderr);
+    serve(&cluster, "s1")
+        .expect_text(10, "log entry 5 is damaged")
+        .expect_text(10, "recover --data");
 }
 
 #[test]

@@ -1,6 +1,7 @@
 //! Real servers and the operating system: signals, systemd, limits, name resolution, system calls,
 //! and disks that hang or fill up. Most of these tests need root or a tool.
 
+mod bursts;
 mod daemon;
 mod full_disk;
 mod host_names;
@@ -13,6 +14,7 @@ fn main() -> std::process::ExitCode {
     let suites = [
         stalls::trials(),
         full_disk::trials(),
+        bursts::trials(),
         interrupted_repair::trials(),
         host_names::trials(),
         daemon::trials(),

@@ -8,6 +8,7 @@ use serde_json::{Map, Value, json};
 
 use crate::exit::Exit;
 use crate::invocation::Invocation;
+use crate::quote::quoted;
 
 /// How much of a script's line an error repeats.
 const SHOWN_LINE_BYTES_MAX: usize = 1000;
@@ -89,6 +90,15 @@ impl Failure {
         self.hint(format!(
             "to add {id} as a new member, move the directory away, start {id} with an empty one, \
              then run: kvctl member replace {id}"
+        ))
+    }
+
+    /// Adds the way out for a damaged directory of which no other server has a copy.
+    pub(crate) fn salvage_hint(self, data: &Path) -> Failure {
+        self.hint(format!(
+            "if there is no other server, or the quorum is permanently lost, recover from this \
+             server's data: kvctl recover --data {}",
+            quoted(data)
         ))
     }
 

@@ -131,7 +131,7 @@ pub use machine::replay::Replay;
 pub use machine::snapshot_keys::read_keys;
 #[cfg(feature = "service")]
 #[doc(hidden)]
-pub use machine::{read_saved_state, read_state_version, write_imported};
+pub use machine::{read_intact_state, read_saved_state, read_state_version, write_imported};
 pub use store::auth::{AuthError, Permission, PermissionKind};
 pub use store::txn::Relation;
 pub use store::{Fence, Keys, LeaseId, ParseFenceError, ParseLeaseIdError, Revision};

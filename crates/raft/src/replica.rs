@@ -5,13 +5,14 @@
 //! Read this file first; `proposals` batches commands, `apply` passes them to the state machine,
 //! `snapshots` writes and installs snapshots, `space` reserves disk space for them,
 //! `snapshot_transfer` sends them to other servers, `reclaim` frees disk space after the state has
-//! shrunk, and `job` holds the work for other threads.
+//! shrunk, `purge` removes deleted data, and `job` holds the work for other threads.
 
 mod apply;
 mod fatal;
 mod job;
 mod membership;
 mod proposals;
+mod purge;
 mod reclaim;
 mod snapshot_event;
 mod snapshot_transfer;
@@ -22,9 +23,9 @@ mod transport;
 use std::collections::{BTreeMap, VecDeque};
 
 use crate::node::{
-    Actions, ChangeOutcome, Config, Configuration, DeleteReserve, Entries, Entry, Envelope, Event,
-    Fetch, FetchId, Incarnation, Index, LeadershipChanged, Member, Message, Node, NodeId, Payload,
-    ProposeError, ReadError, ReadId, RestoreError, Status, Term, TransferEnded, TransferError,
+    Actions, ChangeOutcome, Config, Configuration, Entries, Entry, Envelope, Event, Fetch, FetchId,
+    Incarnation, Index, LeadershipChanged, Member, Message, Node, NodeId, Payload, ProposeError,
+    ReadError, ReadId, RestoreError, Status, Term, TransferEnded, TransferError,
 };
 use crate::state_machine::StateMachine;
 use crate::storage::{LogError, LogStore, ReadBack, StartupState, WriteMode};
@@ -33,6 +34,8 @@ use crate::storage::{LogError, LogStore, ReadBack, StartupState, WriteMode};
 pub use crate::compat::replica::*;
 pub use fatal::Fatal;
 pub use job::{Job, JobDone};
+#[doc(hidden)]
+pub use purge::{PurgeStatus, PurgeStep};
 #[doc(hidden)]
 pub use reclaim::ReclaimOptions;
 pub use snapshot_event::SnapshotEvent;
@@ -153,6 +156,7 @@ impl<M: StateMachine> Replica<M> {
         config.command_bytes_max = config.command_bytes_max.min(log.command_bytes_max());
         let snapshots = Snapshots::new(snapshots, config.heartbeat_ticks);
         let mut node = Node::restore(config, state, seed)?;
+        snapshots.store.mended.into_iter().for_each(|it| node.on_snapshot_damaged(it));
         node.set_earlier_terms_reserve(log.reserve_for_earlier_terms());
         node.set_free_bytes(log.free_bytes());
         Ok(Self {
@@ -390,6 +394,7 @@ impl<M: StateMachine> Replica<M> {
             self.on_disk(|log| log.compact(index))?;
         }
         if let Some(append) = append {
+            self.snapshots.space.on_append(&append);
             self.on_disk(|log| log.submit_verified(append))?;
         }
         // What a write has taken is told with it, from when it was handed in.
@@ -426,21 +431,6 @@ impl<M: StateMachine> Replica<M> {
     fn report_blocked(&mut self) {
         let blocked = std::mem::take(&mut self.blocked_ticks);
         self.node.on_blocked(u32::try_from(blocked).unwrap_or(u32::MAX));
-    }
-
-    /// Tells the node what the disk can take. Where the next snapshot may not fit, a leader accepts
-    /// only commands that make the state smaller: without a snapshot the log could never be
-    /// shortened.
-    fn update_free_bytes(&mut self) {
-        let (room, kept) = self.on_disk(|log| (log.free_bytes(), log.kept()));
-        let kept = match self.snapshots.is_short_of_space() {
-            true => Some(DeleteReserve {
-                as_leader: room,
-                as_follower: kept.map_or(0, |it| it.as_follower),
-            }),
-            false => kept,
-        };
-        self.node.set_free_bytes_with_reserve(room, kept);
     }
 
     /// Completes the reads whose index the state machine has applied.

@@ -95,6 +95,10 @@ pub trait StateMachine: Sized + Send + 'static {
     /// unusable snapshot once the log is compacted.
     const TEST_SNAPSHOTS: bool = true;
 
+    /// Whether the only voter of a cluster writes parity for its snapshots.
+    #[doc(hidden)]
+    const WRITES_PARITY: bool = false;
+
     /// Applies a committed command. A command that the machine does not like is a reply; an error
     /// says that this program cannot know what the command means.
     ///
@@ -247,6 +251,36 @@ pub trait StateMachine: Sized + Send + 'static {
     #[doc(hidden)]
     fn wants_snapshot(&self) -> bool {
         false
+    }
+
+    /// The part of [`state_bytes_max`](Self::state_bytes_max) that is only room to write
+    /// attachments. Unless it is 0, the replica accepts only the entries for which the disk has
+    /// space outside the log too.
+    #[doc(hidden)]
+    fn working_bytes(&self) -> u64 {
+        0
+    }
+
+    /// The part of [`state_bytes_max`](Self::state_bytes_max) that is yet to be written to
+    /// attachments. Only the next snapshot needs space for it.
+    #[doc(hidden)]
+    fn unattached_bytes(&self) -> u64 {
+        0
+    }
+
+    /// Fails if a damaged attachment keeps the machine from applying this command. A recovery then
+    /// discards the command and all later entries.
+    #[doc(hidden)]
+    fn check_applicable(&self, command: &Bytes) -> io::Result<()> {
+        let _ = command;
+        Ok(())
+    }
+
+    /// Discards the parts of the state that are in damaged attachments, at the end of a recovery.
+    /// Returns a description of the loss, if there is one.
+    #[doc(hidden)]
+    fn discard_unreadable(&mut self) -> io::Result<Option<String>> {
+        Ok(None)
     }
 }
 

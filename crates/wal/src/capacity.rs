@@ -85,6 +85,24 @@ impl Wal {
         self.is_creation_paused = false;
     }
 
+    /// Lets the next commit begin a new segment, so that all current entries can be removed from
+    /// the disk. Returns the number of that segment, or `None` if it is not ready.
+    #[doc(hidden)]
+    pub fn seal_segment(&mut self) -> Option<u64> {
+        let next = self.spare.as_ref().filter(|_| self.poison.is_none())?.sequence;
+        // This also releases the sealed segment if the log has already dropped all its entries.
+        (self.staged.prefix, self.staged.seals_segment) = (Some(self.start), true);
+        Some(next)
+    }
+
+    /// Whether the files of all segments before this one have been removed.
+    #[doc(hidden)]
+    pub fn has_removed_before(&self, sequence: u64) -> bool {
+        self.segments.oldest_sequence() >= Some(sequence)
+            && self.garbage.is_empty()
+            && Arc::strong_count(&self.removals) == 1
+    }
+
     fn creatable_bytes(&self) -> u64 {
         match self.disk.room() {
             Ok(room) if room >= self.options.segment_bytes => usable(self.options.segment_bytes),

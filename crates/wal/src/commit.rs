@@ -193,7 +193,8 @@ impl Wal {
         let mut work = self.empty_plan();
         let fsync = self.options.fsync;
         let first_sequence = self.active.sequence;
-        let needs_fresh = self.staged.reset.is_some() && self.active.unlinked.is_none();
+        let wants_fresh = self.staged.reset.is_some() || self.staged.seals_segment;
+        let needs_fresh = wants_fresh && self.active.unlinked.is_none();
         if needs_fresh || self.staged.bytes_max(last) > self.active.left() {
             self.rotate(&mut work);
         }

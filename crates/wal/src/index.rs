@@ -327,6 +327,10 @@ impl Segments {
         dropped
     }
 
+    pub(crate) fn oldest_sequence(&self) -> Option<u64> {
+        self.list.front().map(|oldest| oldest.sequence)
+    }
+
     pub(crate) fn len(&self) -> usize {
         self.list.len()
     }

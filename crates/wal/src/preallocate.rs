@@ -84,6 +84,15 @@ impl Job {
         };
         JobDone { outcome }
     }
+
+    /// Like [`run`](Self::run), but no segment is made, as if the disk were full.
+    #[doc(hidden)]
+    pub fn run_without_allocating(self) -> JobDone {
+        let JobKind::CreateSegment(create) = self.kind else { return self.run() };
+        let (path, error) = (create.disk.path(""), io::ErrorKind::StorageFull.into());
+        let result = Err(CreateSegmentError::File(Failure::new("create the segment", path, error)));
+        JobDone { outcome: JobOutcome::Made { reservation: create.reservation, result } }
+    }
 }
 
 /// What has become of the right to name a segment.

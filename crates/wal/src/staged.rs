@@ -15,6 +15,8 @@ pub(crate) struct Staged {
     /// The last committed entry that is kept; set only if a committed one is cut.
     pub(crate) truncate: Option<Position>,
     pub(crate) prefix: Option<Position>,
+    /// The batch begins a new segment even if it fits in the active one.
+    pub(crate) seals_segment: bool,
     pub(crate) first: u64,
     pub(crate) payload_bytes: u64,
 }

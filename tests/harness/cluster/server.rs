@@ -128,6 +128,11 @@ impl Server {
     /// The process id of the running server.
     ///
     /// # Panics
+    /// Whether the process has ended by itself. It must still be waited for.
+    pub fn has_exited(&mut self) -> bool {
+        self.process.as_mut().is_some_and(|child| matches!(child.try_wait(), Ok(Some(_))))
+    }
+
     /// If it does not run.
     pub fn pid(&self) -> u32 {
         self.child().id()

@@ -69,9 +69,17 @@ pub struct Bounds {
     pub changes_from: Revision,
     /// The revision of the latest compaction. Only a strict one counts at revision 0 or 1.
     pub last_compaction: Option<Revision>,
+    /// The latest revision whose replaced versions a strict compaction has dropped.
+    pub without_replaced: Option<Revision>,
 }
 
 impl Bounds {
+    /// The oldest revision whose changes can be read with the versions that they have replaced.
+    #[must_use]
+    pub fn replaced_from(self) -> Revision {
+        self.without_replaced.map_or(Revision(0), |it| Revision(it.0 + 1)).max(self.changes_from)
+    }
+
     /// The feature level of the store.
     #[must_use]
     pub fn level(&self) -> FeatureLevel {

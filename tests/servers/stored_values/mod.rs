@@ -14,7 +14,7 @@ use verify::http::LIMIT;
 use self::calls::Failure;
 use self::operations::Kind::{Command, Metadata, Read, Removal, Stale, Write};
 use self::operations::{Kind, Operation, operations};
-use self::server::{BIG_KEYS, CAUSE, Loads, Server, large};
+use self::server::{BIG_KEYS, Loads, Server, large};
 
 /// Each operation of these kinds with a new server, so that no load of an earlier one is in flight.
 fn cases(kinds: &[Kind]) -> impl Iterator<Item = (Operation, Server)> {
@@ -89,8 +89,8 @@ fn a_response_that_waits_for_values_delays_no_write_count_or_list_of_keys() {
 }
 
 #[test]
-fn a_command_that_waits_for_a_value_delays_no_stale_read_or_status() {
-    check_progress_while_blocked(&[Command], &[Stale]);
+fn a_command_that_waits_for_a_value_delays_no_other_request() {
+    check_progress_while_blocked(&[Command], &[Stale, Metadata]);
 }
 
 #[test]
@@ -121,11 +121,13 @@ fn a_write_whose_results_cannot_be_loaded_has_an_unknown_outcome() {
 }
 
 #[test]
-fn a_command_whose_value_cannot_be_loaded_stops_the_server_with_the_cause() {
+fn a_command_whose_value_cannot_be_loaded_is_refused_and_then_works_again() {
     for (operation, server) in cases(&[Command]) {
-        fail(&operation, &server, Loads::Fail);
-        let error = server.wait_for_error().to_string();
-        assert!(error.contains("cannot read a stored value") && error.contains(CAUSE), "{error}");
+        let revision = server.revision();
+        assert!(!fail(&operation, &server, Loads::Fail).is_outcome_unknown);
+        assert_eq!(server.revision(), revision);
+        server.store.set(Loads::Succeed);
+        operation.check(&server);
     }
 }
 

@@ -163,7 +163,7 @@ impl Table {
     }
 
     fn etcd_writes(&mut self) {
-        use Kind::{Command, Write};
+        use Kind::{Command, Removal, Write};
         let request = key("w", json!({ "value": base64("after"), "prev_kv": true }));
         self.etcd(Write, "KV/Put", request, &BEFORE);
         self.etcd(Write, "KV/DeleteRange", key("w", json!({ "prev_kv": true })), &BEFORE);
@@ -171,9 +171,9 @@ impl Table {
         self.etcd(Write, "KV/Txn", json!({ "success": [put("w"), get("k")] }), &NEW_VALUE);
 
         let keep = key("w", json!({ "ignore_value": true }));
-        self.etcd(Command, "KV/Put", keep.clone(), &NONE);
+        self.etcd(Removal, "KV/Put", keep.clone(), &NONE);
         let request = json!({ "success": [{ "request_put": keep }, get("w")] });
-        self.etcd(Command, "KV/Txn", request, &BEFORE);
+        self.etcd(Write, "KV/Txn", request, &BEFORE);
         let request = json!({ "compare": [is_before()], "success": [put("w"), get("k")] });
         self.etcd(Command, "KV/Txn", request, &NEW_VALUE);
     }

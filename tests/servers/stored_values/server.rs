@@ -200,12 +200,6 @@ impl Server {
     fn revision_after(&self, path: &str, request: &Value) -> u64 {
         self.gateway.call(path, request)["header"]["revision"].as_str().unwrap().parse().unwrap()
     }
-
-    /// Waits until the server stops by itself.
-    pub(super) fn wait_for_error(&self) -> ServeError {
-        let result = self.result.lock().unwrap().recv_timeout(LIMIT);
-        result.expect("the server must stop").unwrap_err()
-    }
 }
 
 impl Drop for Server {

@@ -11,7 +11,7 @@ use kvstore::leader::quota::Quota;
 use kvstore::peer_identity::KnownPeers;
 use kvstore::service::{
     ErrorKind, ForwardMessage, Host, Inspection, Machine, Operation, Report, Request, Requester,
-    Response, Routing, SendError, Service, ServiceError,
+    Response, Routing, SendError, Service, ServiceError, ValueCheck,
 };
 use kvstore::store::{Leases, WriteResult};
 use kvstore::wire::admin::MemberChange;
@@ -29,6 +29,7 @@ use super::network::{Network, Purpose, Said};
 use super::quota::is_quota_refusal;
 use super::recording_store::RecordingStore;
 use super::server::{Asked, Process, address, number_of};
+use super::stored_values::ValueReads;
 use super::users::UserRequest;
 use super::world::World;
 
@@ -69,6 +70,7 @@ pub(super) struct SimHost<'a> {
     maintenance: Option<&'a mut Maintenance>,
     known_peers: &'a KnownPeers,
     network: &'a Network,
+    value_reads: &'a ValueReads,
     sent: Vec<Said>,
     requires_turn: bool,
 }
@@ -93,6 +95,11 @@ impl Host for SimHost<'_> {
         }
         self.sent.push(Said::Forward(to, message.clone()));
         Ok(())
+    }
+
+    fn run_check(&mut self, check: ValueCheck) {
+        self.value_reads.as_server(|| check.run());
+        self.requires_turn = true;
     }
 
     fn replica_mut(&mut self) -> Option<&mut Replica<RecordingStore>> {
@@ -164,6 +171,7 @@ impl World {
             maintenance: maintenance.as_mut(),
             known_peers: &it.known_peers,
             network: &self.network,
+            value_reads: &it.value_reads,
             sent: Vec::new(),
             requires_turn: false,
         };

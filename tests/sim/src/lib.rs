@@ -48,6 +48,7 @@ mod exit;
 mod faults;
 mod foreign_peers;
 mod forwarders;
+mod full_disk;
 mod handshakes;
 mod happening;
 mod history;

@@ -1,6 +1,7 @@
 //! Which runs reclaim disk space. They check that removing segments and snapshots between two
-//! snapshots is safe. Simulated stores rarely shrink enough for an early snapshot, so
-//! `tests/servers/operations/reclaim.rs` checks that space is in fact released.
+//! snapshots is safe, also during the purge that follows half of their starts. Simulated
+//! stores rarely shrink enough for an early snapshot, so `tests/servers/operations/reclaim.rs`
+//! checks that space is in fact released.
 
 use raft::replica::ReclaimOptions;
 use wal::sim_disk::Random;

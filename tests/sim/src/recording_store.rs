@@ -211,4 +211,12 @@ impl StateMachine for RecordingStore {
     fn wants_snapshot(&self) -> bool {
         self.machine.wants_snapshot()
     }
+
+    fn working_bytes(&self) -> u64 {
+        self.machine.working_bytes()
+    }
+
+    fn unattached_bytes(&self) -> u64 {
+        self.machine.unattached_bytes()
+    }
 }

@@ -145,7 +145,8 @@ fn run_world(script: &Script, switches: Switches, watch: Watch) -> (Result<(), B
     world.checks.switches = switches;
     let result = catch_unwind(AssertUnwindSafe(|| {
         world.live()?;
-        world.checks.check_standalone_store(script.seed)
+        world.checks.check_standalone_store(script.seed)?;
+        world.checks.check_full_disk(script.seed)
     }));
     let result = result.unwrap_or_else(|panic| {
         let text = panic.downcast_ref::<String>().cloned();

@@ -454,6 +454,9 @@ impl Server {
         let mut replica = replica.map_err(|error| StartError::Restore(error.to_string()))?;
         if let Some(options) = plan.reclaim.options(seed).filter(|_| !self.is_old) {
             replica.enable_reclaim(options);
+            if options.seed.is_multiple_of(2) {
+                replica.purge();
+            }
         }
         let mut driver = Driver::new(replica, TICK, self.clock.view());
         if !plan.disk.is_beside || plan.disk.switches() {

@@ -251,7 +251,7 @@ impl World {
         self.checks.watches.at_a_server_behind += u64::from(is_behind);
         let answer = loop {
             let page = reader.page(&it.filter, from, PageBudget { steps, bytes });
-            check_page(bounds, from, &page, &mut self.checks.watches)?;
+            check_page(bounds, (&it.filter, from), &page, &mut self.checks.watches)?;
             match page {
                 Ok(WatchPage { next, ref items }) if items.is_empty() => from = next,
                 _ => break page,

@@ -4,6 +4,7 @@
 //! `.ci/run` sets, it runs all of them.
 
 use std::hash::{DefaultHasher, Hash, Hasher};
+use std::ops::Range;
 
 fn is_full() -> bool {
     std::env::var_os("FULL_SWEEPS").is_some_and(|value| value != "0" && !value.is_empty())
@@ -18,6 +19,15 @@ pub fn size<T>(full: T, reduced: T) -> T {
 /// `one_in` of the others.
 pub fn sample<T>(cases: impl IntoIterator<Item = T>, one_in: u64) -> impl Iterator<Item = T> {
     choose(cases, size(1, one_in))
+}
+
+/// The seeds of a test that is too slow to run many cases with each commit. `FAULT_SEEDS=10..50`
+/// replaces the `usual` ones.
+pub fn fault_seeds(usual: Range<u64>) -> Range<u64> {
+    let Ok(text) = std::env::var("FAULT_SEEDS") else { return usual };
+    let range = text.split_once("..").and_then(|(a, b)| Some(a.parse().ok()?..b.parse().ok()?));
+    assert!(range.is_some(), "FAULT_SEEDS must be a range such as 10..50");
+    range.unwrap_or(usual)
 }
 
 fn choose<T>(cases: impl IntoIterator<Item = T>, one_in: u64) -> impl Iterator<Item = T> {

@@ -18,12 +18,14 @@ Examples:
   kvctl recover --data data/s1 --cluster demo --yes
   kvctl recover --data data/s1 --cluster demo --yes -o json
 
-Use this command only when a cluster has permanently lost its majority. Choose the surviving
-server with the most up-to-date log (compare them with `kvctl wal stat`), and stop it first.
+Use this command only when a cluster has permanently lost its majority, or when the data directory
+of its only server is damaged. Choose the surviving server with the most up-to-date log (compare
+them with `kvctl wal stat`), and stop it first.
 
 The server becomes a single-server cluster with a new cluster ID, which the lost members can
 never rejoin. All usable data in the directory is kept, including uncommitted entries. Writes
-that only the lost servers stored are lost.
+that only the lost servers stored are lost. The log is applied up to the first entry that is
+damaged, or that compares a damaged value. Keys whose values are damaged are then dropped.
 
 The command shows what will be kept and lost, and prompts for the cluster name as confirmation.
 In scripts, use --cluster and --yes. It also contacts the other servers first. If one responds as

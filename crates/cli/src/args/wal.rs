@@ -44,16 +44,16 @@ log is intact; use `kvctl wal verify` for that.")]
     Stat(LogLocationArgs),
     /// Print every log record, oldest first, with commands decoded
     Dump(DumpArgs),
-    /// Check the entire log for corruption
+    /// Check an entire data directory for corruption
     #[command(after_help = "\
 Examples:
   kvctl wal verify --data data/s1
   kvctl wal verify --data data/s1 -o json || echo something is wrong
 
 Exit codes, which apply even if the output pipe is closed early:
-  0    the log and the server's identity are intact
+  0    the log, the snapshot, its value files and the server's identity are intact
   11   only the last write is incomplete (a torn tail); the next start repairs it
-  10   data is corrupt; the output gives the segment, offset, index and term of the lost data")]
+  10   data is corrupt; the output names the files, and the entries that are lost")]
     Verify(LogLocationArgs),
     /// Repair a damaged log
     Repair(RepairArgs),

@@ -8,6 +8,10 @@ use kvstore::wire::details::{DetailReport, WriteRefusal};
 use kvstore::wire::response::{ServerRole, StatusReport};
 
 use super::each_server::ask_each;
+use crate::output;
+
+/// A line of text names this many damaged keys.
+const SHOWN_KEYS_MAX: usize = 10;
 
 /// Everything that one server has reported.
 pub(super) struct ServerDetails {
@@ -68,6 +72,32 @@ impl ServerDetails {
         settings.push(("raft.heartbeat".to_owned(), time(timing.heartbeat_ms)));
         settings.push(("raft.election".to_owned(), election));
         settings
+    }
+
+    /// Continues a sentence that starts with its name, if it has damaged values.
+    pub(super) fn damage_text(&self) -> Option<String> {
+        let details = self.details().filter(|details| details.damaged_values > 0)?;
+        let (count, keys) = (details.damaged_values, &details.damaged_keys);
+        let mut text = format!("has {count} damaged value{}", if count == 1 { "" } else { "s" });
+        for (number, key) in keys.iter().take(SHOWN_KEYS_MAX).enumerate() {
+            text.extend([if number == 0 { ": " } else { ", " }, &output::visible(key)]);
+        }
+        Some(if keys.len() > SHOWN_KEYS_MAX { text + ", and others" } else { text })
+    }
+
+    /// The same, if it is removing deleted data from its files.
+    pub(super) fn purge_text(&self) -> Option<String> {
+        let details = self.details()?;
+        let step = match details.purge_step.as_deref()? {
+            "starting" => "starting, or waiting for free disk space".to_owned(),
+            "checkpoint" => "writing a checkpoint".to_owned(),
+            "value_files" => {
+                format!("{} of value files left", output::size(details.purge_bytes_left))
+            }
+            "log" => "waiting until no follower or backup needs the old log".to_owned(),
+            _ => "removing old files".to_owned(),
+        };
+        Some(format!("is purging deleted data: {step}"))
     }
 
     pub(super) fn uptime(&self) -> Option<Duration> {

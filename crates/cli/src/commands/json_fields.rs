@@ -41,3 +41,11 @@ fn from_hex(text: &str) -> Option<Vec<u8>> {
     let byte = |pair: &[u8]| u8::try_from(digit(pair.first()?)? * 16 + digit(pair.get(1)?)?).ok();
     text.as_bytes().chunks(2).map(byte).collect()
 }
+
+/// An object with `key` or `key_hex`, as [`take_key`] reads it.
+pub(crate) fn key_json(key: &[u8]) -> Value {
+    let hex = || key.iter().map(|byte| format!("{byte:02x}")).collect::<String>();
+    let (name, text) =
+        str::from_utf8(key).map_or_else(|_| ("key_hex", hex()), |it| ("key", it.into()));
+    Value::Object(Map::from_iter([(name.to_owned(), text.into())]))
+}

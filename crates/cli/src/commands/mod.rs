@@ -21,6 +21,7 @@ pub(crate) mod log;
 mod member;
 mod readiness;
 pub(crate) mod recover;
+mod recover_report;
 mod revert;
 pub(crate) mod serve;
 mod service_manager;

@@ -2,15 +2,16 @@
 //! decided below; here it is told, and asked for.
 
 use std::io::{self, BufRead, Write};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use kvstore::Endpoint;
 use kvstore::client::ServerStatus;
 use kvstore::server::{self, FirstRevisionError, NewClusterError, Recovery, ServeError};
-use raft::node::{NodeId, Position};
+use raft::node::NodeId;
 use raft::storage::{DataDirError, QuorumLossError, RecoveryOptions, RecoveryReport};
 use serde_json::{Value, json};
 
+use super::recover_report::{RecoveryResult, lines};
 use crate::args::{Global, RecoverArgs};
 use crate::context::can_ask;
 use crate::credentials::{Credentials, check_access};
@@ -63,8 +64,9 @@ pub(crate) fn run(global: &Global, args: RecoverArgs) -> Result<(), Failure> {
         recovery.abandon().map_err(|error| failure(error.into(), &data))?;
         return Err(refusal);
     }
+    let salvaged = recovery.salvaged().clone();
     let report = recovery.carry_out().map_err(|error| failure(error.into(), &data))?;
-    output::print_stdout(&RecoveryResult { report, data }, global.output)
+    output::print_stdout(&RecoveryResult { report, salvaged, data }, global.output)
 }
 
 /// The command as it was given, but for the name of the cluster and `--yes`.
@@ -168,7 +170,7 @@ fn confirm(
         return Ok(());
     }
     let report = recovery.report();
-    let lines: Vec<String> = lines(report).into_iter().chain(empty).collect();
+    let lines: Vec<String> = lines(report, recovery.salvaged()).into_iter().chain(empty).collect();
     if !can_ask() {
         let what = "recovery cannot be undone and requires confirmation; nothing was changed";
         let failure = lines.into_iter().fold(Failure::usage(what), Failure::detail);
@@ -203,121 +205,6 @@ async fn ask_for_cluster(lines: &[String]) -> Result<String, Failure> {
         _ = signals.next() => {
             Err(Failure::new(Exit::Interrupted, "interrupted; nothing was changed"))
         }
-    }
-}
-
-/// What a recovery comes to, in words.
-fn lines(report: &RecoveryReport) -> Vec<String> {
-    let RecoveryReport { server, address, cluster, kept, .. } = report;
-    let members: Vec<String> =
-        report.members.addresses().map(|(member, at)| format!("{} {at}", member.id)).collect();
-    let mut lines = vec![
-        format!(
-            "server     {} of cluster {cluster}, data directory {}",
-            server.id, report.old_path
-        ),
-        match members.is_empty() {
-            true => "members    unknown".to_owned(),
-            false => format!("members    {}", members.join(", ")),
-        },
-        format!("kept       all entries up to {}, term {}", kept.index, kept.term),
-    ];
-    lines.push(match (report.snapshot, report.log) {
-        (Some(snapshot), _) => {
-            format!("committed  entries up to {} are known to be committed", snapshot.index)
-        }
-        (None, _) => {
-            "committed  this directory does not record which entries were committed".to_owned()
-        }
-    });
-    let first = report.snapshot.map_or(1, |snapshot| snapshot.index.0 + 1);
-    if first <= kept.index.0 {
-        lines.push(format!(
-            "uncertain  entries {first} to {} are kept even if they were not committed, so a write \
-             with an unknown outcome may take effect",
-            kept.index
-        ));
-    }
-    lines.push(format!(
-        "lost       any writes that the other servers acknowledged after entry {} or after term \
-         {}; their number cannot be determined from this directory",
-        kept.index, report.term
-    ));
-    lines.extend(report.losses.iter().map(|loss| format!("damaged    {loss}")));
-    lines.push(format!(
-        "result     a cluster with {} as its only member, at {address}, with the id {}",
-        server.id, report.new_cluster
-    ));
-    lines.push(format!("skips      {} log indexes and revisions", report.gap));
-    lines.push(format!(
-        "warning    never restart the other servers with their old data directories: a majority of \
-         them would form the old cluster {cluster} again and serve its data"
-    ));
-    lines
-}
-
-fn position(position: Position) -> Value {
-    json!({ "index": position.index.0, "term": position.term.0 })
-}
-
-/// What was done.
-struct RecoveryResult {
-    report: RecoveryReport,
-    data: PathBuf,
-}
-
-impl Answer for RecoveryResult {
-    fn text(&self, out: &mut dyn Write) -> io::Result<()> {
-        let RecoveryReport { server, address, .. } = &self.report;
-        lines(&self.report).iter().try_for_each(|line| writeln!(out, "{line}"))?;
-        writeln!(out, "backup     the previous data is kept in {}", self.report.old_path)?;
-        writeln!(
-            out,
-            "\n{} is now a single-member cluster. Start it as usual, then add the other servers:",
-            server.id
-        )?;
-        writeln!(
-            out,
-            "  kvctl serve --id ID --join {address} --addr HOST:PORT   with an empty directory"
-        )?;
-        writeln!(out, "  kvctl -e {address} member add ID HOST:PORT")?;
-        writeln!(out, "{HTTP_NOTE}")?;
-        writeln!(
-            out,
-            "Also restart client applications: clients of the old cluster reject the new one."
-        )
-    }
-
-    fn json(&self) -> Value {
-        let report = &self.report;
-        let members = report.members.addresses().map(|(member, address)| {
-            json!({
-                "id": member.id.to_string(),
-                "incarnation": member.incarnation.to_string(),
-                "address": address,
-            })
-        });
-        json!({
-            "recovered": true,
-            "server": report.server.id.to_string(),
-            "directory": self.data.display().to_string(),
-            "address": report.address,
-            "cluster": report.cluster,
-            "old_cluster_id": report.old_cluster.map(|id| id.to_string()),
-            "new_cluster_id": report.new_cluster.to_string(),
-            "old_incarnation": report.before.map(|member| member.incarnation.to_string()),
-            "new_incarnation": report.server.incarnation.to_string(),
-            "members": members.collect::<Vec<_>>(),
-            "snapshot": report.snapshot.map(position),
-            "log_start": report.log.map(|(start, _)| position(start)),
-            "log_last": report.log.map(|(_, last)| position(last)),
-            "term": report.term.0,
-            "kept": position(report.kept),
-            "gap": report.gap,
-            "losses": report.losses,
-            "backup": report.old_path,
-            "new": report.new_path,
-        })
     }
 }
 
@@ -369,6 +256,7 @@ fn failure(error: ServeError, data: &Path) -> Failure {
             failure.hint(format!("add {option}"))
         }
         ServeError::QuorumLoss(QuorumLossError::Nothing { .. }) => failure
+            .hint("restore a backup; see: kvctl help backup")
             .hint(format!("inspect the remaining records: kvctl wal dump --data {}", quoted(data))),
         _ => failure,
     };

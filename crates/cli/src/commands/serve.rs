@@ -182,8 +182,12 @@ fn launch(
 pub(crate) fn explain(error: ServeError, data: &Path, id: &str) -> Failure {
     let is_lost = matches!(&error, ServeError::DataDir(DataDirError::LostHistory { .. }));
     let is_etcds = EtcdData::in_error(&error) == Some(EtcdData::Only);
+    let is_unreadable = error.is_unreadable_value();
     let failure = Failure::from(error);
     match failure.exit() {
+        _ if is_unreadable => failure
+            .hint("start the server again, so that it gets a snapshot from the other servers")
+            .salvage_hint(data),
         Exit::Damaged if is_lost => what_to_do(failure, data).way_back(id),
         Exit::Damaged => what_to_do(failure, data),
         _ if is_etcds => failure
@@ -235,13 +239,10 @@ fn what_to_do(damage: Failure, data: &Path) -> Failure {
     damage
         .detail(format!("data directory: {}; the log was not modified", data.display()))
         .detail(
-            "the cluster stays available without this server while a majority of the voters is \
+            "a cluster with other servers stays available while a majority of the voters is \
              running",
         )
-        .hint(format!(
-            "if the quorum is permanently lost, recover from this server's data: kvctl recover \
-             --data {shown}"
-        ))
+        .salvage_hint(data)
         .hint(format!(
             "check the log: kvctl wal verify --data {shown}; see also: kvctl help recovery"
         ))

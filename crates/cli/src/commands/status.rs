@@ -6,6 +6,7 @@ use std::path::Path;
 
 use kvstore::client::{ClusterStatus, Endpoint};
 use kvstore::config::Outdated;
+use kvstore::wire::details::DetailReport;
 use kvstore::wire::query::FeatureReport;
 use kvstore::wire::response::{Member, MemberKind, Receiving, StatusReport};
 use serde_json::{Map, Value, json};
@@ -13,6 +14,7 @@ use serde_json::{Map, Value, json};
 use super::certificates::Certificates;
 use super::details::{Difference, ServerDetails, differences};
 use super::features::Features;
+use super::json_fields::key_json;
 use super::member::progress_json;
 use super::status_table;
 use crate::context::CommandContext;
@@ -59,6 +61,9 @@ impl Answer for StatusAnswer<'_> {
                 let (name, path) = (server.name(), output::visible(path.as_bytes()));
                 let line = format!("{name} keeps etcd's old files in {path}");
                 writeln!(out, "{}", output::fitted(&line))?;
+            }
+            for text in server.damage_text().into_iter().chain(server.purge_text()) {
+                writeln!(out, "{}", output::fitted(&format!("{} {text}", server.name())))?;
             }
         }
         for line in commit_lines(&self.servers) {
@@ -174,7 +179,21 @@ fn server_json(
     {
         fields.insert("etcd_files".to_owned(), path.into());
     }
+    if let Some((details, fields)) = details.zip(object.as_object_mut()) {
+        fields.extend(maintenance_fields(details));
+    }
     object
+}
+
+/// The fields that a server has only while values are damaged, or while it purges.
+fn maintenance_fields(details: &DetailReport) -> impl Iterator<Item = (String, Value)> {
+    let keys = Vec::from_iter(details.damaged_keys.iter().map(|key| key_json(key)));
+    let damage = (details.damaged_values > 0)
+        .then(|| ("damaged_values", json!({ "count": details.damaged_values, "keys": keys })));
+    let purge = details.purge_step.as_ref().map(|step| {
+        ("purge", json!({ "step": step, "value_file_bytes_left": details.purge_bytes_left }))
+    });
+    damage.into_iter().chain(purge).map(|(name, value)| (name.to_owned(), value))
 }
 
 fn receiving_json(receiving: &Receiving) -> Value {

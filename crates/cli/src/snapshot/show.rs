@@ -4,15 +4,17 @@
 use std::io::{self, BufWriter, Write};
 use std::path::Path;
 
-use kvstore::{KeyValue, read_keys, read_saved_state};
+use bytes::Bytes;
+use kvstore::{KeyValue, read_intact_state, read_keys};
 use raft::storage::SnapshotFile;
 
 use super::console::Console;
 use super::file;
 use super::input::Snapshot;
 use crate::commands::keys::{self, Shown};
+use crate::exit::Exit;
 use crate::failure::Failure;
-use crate::output::Format;
+use crate::output::{self, Format};
 
 /// A table needs all its rows in memory, so more keys make several tables.
 const TABLE_ROWS_MAX: usize = 10_000;
@@ -39,8 +41,9 @@ pub(super) fn show(
             keys::print_line(&mut out, Format::Jsonl, entry, Shown::Value)
         }
     };
+    let mut lost_keys = Vec::new();
     match snapshot {
-        Snapshot::Kvctl(file) => print_keys(&file, path, prefix, print)?,
+        Snapshot::Kvctl(file) => lost_keys = print_keys(&file, path, prefix, print)?,
         Snapshot::Etcd(etcd) => {
             etcd.warn(console);
             for key in etcd.keys_with_prefix(prefix) {
@@ -51,26 +54,37 @@ pub(super) fn show(
     if format == Format::Table {
         print_table(&mut out, &mut rows)?;
     }
-    Ok(out.flush()?)
+    out.flush()?;
+    lost_keys.retain(|key| key.starts_with(prefix));
+    if lost_keys.is_empty() {
+        return Ok(());
+    }
+    let what = format!("keys that were left out because of damaged values: {}", lost_keys.len());
+    let names = lost_keys.iter().map(|key| output::visible(key));
+    Err(names.fold(Failure::new(Exit::Damaged, what), Failure::detail))
 }
 
+/// Returns the keys whose value files are damaged.
 fn print_keys(
     snapshot: &SnapshotFile,
     path: &Path,
     prefix: &[u8],
     mut print: impl FnMut(&KeyValue) -> io::Result<()>,
-) -> Result<(), Failure> {
-    file::check(snapshot, path)?;
+) -> Result<Vec<Bytes>, Failure> {
+    // A checkpoint is loaded completely before its first key is read.
+    if !snapshot.has_attachments() {
+        file::check(snapshot, path)?;
+    }
     // An error of the output is kept apart: it is no damage of the file.
     let mut printed = Ok(());
-    let read = read_saved_state(snapshot, |input| {
+    let read = read_intact_state(snapshot, |input| {
         read_keys(input, prefix, |entry| {
             printed = print(&entry);
             printed.as_ref().copied().map_err(|error| error.kind().into())
         })
     });
     printed?;
-    read.map_err(|error| file::failure(&error))
+    read.map(|((), lost_keys)| lost_keys).map_err(|error| file::failure(&error))
 }
 
 fn print_table(out: &mut impl Write, rows: &mut Vec<Vec<String>>) -> io::Result<()> {

@@ -2,7 +2,9 @@
 
 use std::io::{self, Write};
 
-use raft::storage::{DataDirError, Stage, decode_hard_state};
+use raft::storage::{
+    DamagedFile, DataDirError, FileRole, SnapshotHealth, Stage, decode_hard_state,
+};
 use serde_json::{Value, json};
 use wal::{Finding, Health, Inspector, OpenError, Summary, TornTail};
 
@@ -13,6 +15,10 @@ use crate::args::{Global, LogLocationArgs};
 use crate::exit::Exit;
 use crate::failure::Failure;
 use crate::output::{self, Answer};
+
+/// The kinds of findings that need no `wal repair`.
+const REPAIRED_BY_SERVER: [&str; 5] =
+    ["lost_payload", "lost_snapshot", "lost_values", "mendable", "torn"];
 
 /// `kvctl wal verify`.
 pub(super) fn run(global: &Global, args: &LogLocationArgs) -> Result<(), Failure> {
@@ -61,6 +67,7 @@ pub(super) struct Verified {
     cluster: Option<String>,
     /// The log at a glance, if it opens.
     log: Option<Summary>,
+    snapshots: SnapshotHealth,
     condition: Condition,
     problems: Vec<Problem>,
 }
@@ -80,12 +87,32 @@ impl Verified {
         }
     }
 
-    /// Whether other servers can give back all that is lost.
-    fn only_payloads_are_lost(&self) -> bool {
-        let is_payload = |problem: &Problem| {
-            problem.json.get("kind").and_then(Value::as_str) == Some("lost_payload")
-        };
-        self.problems.iter().all(is_payload)
+    fn note_snapshots(&mut self, health: SnapshotHealth) {
+        for DamagedFile { path, what, role, .. } in &health.damaged {
+            let (kind, remark) = match role {
+                FileRole::Snapshot => ("lost_snapshot", ""),
+                FileRole::Mendable => ("mendable", "; the next start repairs it"),
+                FileRole::Attachment => ("lost_values", ""),
+            };
+            self.note_damage(kind, path, format!("{path}: {what}{remark}"));
+        }
+        self.snapshots = health;
+    }
+
+    fn note_damage(&mut self, kind: &str, path: &str, words: String) {
+        let json = json!({ "kind": kind, "path": path, "message": words });
+        self.problems.push(Problem { words, json });
+        self.condition = Condition::Damaged;
+    }
+
+    fn has_only(&self, kinds: &[&str]) -> bool {
+        let kind_of =
+            |problem: &Problem| problem.json.get("kind").and_then(Value::as_str).map(str::to_owned);
+        self.problems.iter().filter_map(kind_of).all(|kind| kinds.contains(&kind.as_str()))
+    }
+
+    fn has_damaged_snapshots(&self) -> bool {
+        !self.snapshots.damaged.is_empty() || self.has_only(&["lost_snapshot", "torn"])
     }
 
     /// How the command ends.
@@ -122,11 +149,21 @@ impl Verified {
                         "the lost history cannot be restored; show the remaining records: kvctl \
                          wal dump --data {typed}"
                     )),
-                    Some(id) if self.only_payloads_are_lost() => failure.hint(format!(
+                    Some(id) if self.has_only(&["lost_payload"]) => failure.hint(format!(
                         "start {id} to fetch the lost payloads from the other servers"
                     )),
+                    Some(id)
+                        if self.has_damaged_snapshots() && self.has_only(&REPAIRED_BY_SERVER) =>
+                    {
+                        failure.hint(format!("start {id}, which repairs what it has a copy of"))
+                    }
                     _ => failure.hint(format!("run: kvctl wal repair --data {typed}")),
                 };
+                let failure =
+                    match location.server.is_some() && !self.has_only(&["mendable", "torn"]) {
+                        true => failure.salvage_hint(&location.path),
+                        false => failure,
+                    };
                 Err(failure.detail("see also: kvctl help recovery"))
             }
         }
@@ -136,6 +173,12 @@ impl Verified {
 /// Reads everything.
 fn verify(global: &Global, location: &LogLocation) -> Result<Verified, Failure> {
     let mut verified = read_directory(location);
+    if let Some(server) = &location.server {
+        let health = server.verify_snapshots();
+        verified.note_snapshots(
+            health.map_err(|it| Failure::from_text(Exit::Unexpected, &it.to_string()))?,
+        );
+    }
     let is_founded = location
         .server
         .as_ref()
@@ -166,6 +209,12 @@ fn verify(global: &Global, location: &LogLocation) -> Result<Verified, Failure> 
     }
     let summary = inspector.summarize().map_err(|error| location.failure(error))?;
     if location.server.is_some() {
+        let SnapshotHealth { usable, damaged, .. } = &verified.snapshots;
+        let start = summary.start.index;
+        if usable.as_ref().map_or(0, |(_, index)| index.0) < start && damaged.is_empty() {
+            let words = format!("the snapshot of the entries up to {start} is missing");
+            verified.note_damage("lost_snapshot", "snapshots", words);
+        }
         let promise = summary.metadata.as_ref();
         let is_read = promise.is_some_and(|it| decode_hard_state(it.as_bytes()).is_ok());
         if !is_read {
@@ -199,6 +248,7 @@ fn read_directory(location: &LogLocation) -> Verified {
         server: None,
         cluster: None,
         log: None,
+        snapshots: SnapshotHealth::default(),
         condition: Condition::Clean,
         problems: Vec::new(),
     };
@@ -315,6 +365,10 @@ impl Answer for Verified {
             writeln!(out, "entries    {}", format::entries(*start, *last))?;
             writeln!(out, "segments   {count}, {bytes}")?;
         }
+        if let Some((_, index)) = &self.snapshots.usable {
+            let files = self.snapshots.attachments;
+            writeln!(out, "snapshot   up to entry {index}, value files: {files}")?;
+        }
         writeln!(out, "condition  {}", self.condition.name())?;
         for problem in &self.problems {
             writeln!(out, "  {}", problem.words)?;
@@ -335,6 +389,8 @@ impl Answer for Verified {
             "last": log.map(|log| format::position_json(log.last)),
             "segments": log.map(|log| log.segments.len()),
             "findings": findings,
+            "snapshot": self.snapshots.usable.as_ref().map(|(path, _)| path),
+            "value_files": self.snapshots.attachments,
         })
     }
 }

@@ -13,7 +13,7 @@ use tokio::time::timeout;
 use super::limits::Permit;
 use crate::etcd_file::EtcdBackup;
 use crate::service::{ErrorKind, ServiceError};
-use crate::store::Store;
+use crate::store::{LoadError, Store};
 
 const CHUNK_BYTES_MAX: usize = 64 << 10;
 
@@ -26,6 +26,8 @@ const STALL_TIMEOUT: Duration = Duration::from_secs(60);
 pub struct Backup {
     chunks: mpsc::Receiver<Bytes>,
     remaining_bytes: u64,
+    /// Why the encoding has failed. It is sent before the chunks end.
+    failure: oneshot::Receiver<ServiceError>,
 }
 
 impl Backup {
@@ -37,14 +39,20 @@ impl Backup {
         let (size_sender, size) = oneshot::channel();
         let (encoded_sender, encoded) = mpsc::channel(1);
         let (relayed_sender, chunks) = mpsc::channel(1);
+        let (failure_sender, mut failure) = oneshot::channel();
         spawn_blocking(move || {
             // After an error the stream is shorter than its size, which `next` reports.
-            let _ = encode(point, store, size_sender, encoded_sender);
+            let mut size_sender = Some(size_sender);
+            let encoded = encode(point, store, &mut size_sender, encoded_sender.clone());
+            if let Err(Ok(unreadable)) = encoded.map_err(io::Error::downcast::<LoadError>) {
+                let _ = failure_sender.send(unreadable.into());
+            }
             drop(permit);
         });
         tokio::spawn(relay(encoded, relayed_sender));
-        let failed = |_| ServiceError::not_applied(ErrorKind::Internal, "cannot encode the state");
-        Ok(Backup { chunks, remaining_bytes: size.await.map_err(failed)? })
+        let unknown = |_| ServiceError::not_applied(ErrorKind::Internal, "cannot encode the state");
+        let remaining_bytes = size.await.map_err(|_| failure.try_recv().unwrap_or_else(unknown))?;
+        Ok(Backup { chunks, remaining_bytes, failure })
     }
 
     /// The number of bytes that [`next`](Self::next) has yet to return.
@@ -64,7 +72,8 @@ impl Backup {
         let chunk = self.chunks.recv().await.ok_or_else(|| {
             let seconds = STALL_TIMEOUT.as_secs();
             let message = format!("the snapshot was not read for {seconds} seconds; save it again");
-            ServiceError::not_applied(ErrorKind::Timeout, message)
+            let stalled = ServiceError::not_applied(ErrorKind::Timeout, message);
+            self.failure.try_recv().unwrap_or(stalled)
         })?;
         self.remaining_bytes = self.remaining_bytes.saturating_sub(chunk.len() as u64);
         Ok(Some(chunk))
@@ -87,11 +96,11 @@ async fn relay(mut from: mpsc::Receiver<Bytes>, to: mpsc::Sender<Bytes>) {
 fn encode(
     point: SnapshotPoint,
     store: Store,
-    size: oneshot::Sender<u64>,
+    size: &mut Option<oneshot::Sender<u64>>,
     chunks: mpsc::Sender<Bytes>,
 ) -> io::Result<()> {
     let backup = EtcdBackup::new(&point, &store)?;
-    size.send(backup.bytes()).map_err(|_| io::ErrorKind::BrokenPipe)?;
+    size.take().and_then(|size| size.send(backup.bytes()).ok()).ok_or(io::ErrorKind::BrokenPipe)?;
     let mut out = BufWriter::with_capacity(CHUNK_BYTES_MAX, ChunkWriter(chunks));
     backup.write(&mut out)?;
     out.flush()

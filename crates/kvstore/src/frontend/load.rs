@@ -5,7 +5,8 @@ use std::time::Duration;
 use tokio::time::timeout;
 
 use super::handle::Handle;
-use crate::service::{ErrorKind, ServiceError};
+use super::pool::WorkerPool;
+use crate::service::{ErrorKind, ServiceError, ValueCheck};
 use crate::store::{HasValues, LoadError, Unloaded};
 
 /// A request or a watch hub waits for its values at most this long.
@@ -36,8 +37,23 @@ impl Handle {
     }
 }
 
+impl WorkerPool {
+    /// Runs a check of the service on the threads that load values.
+    pub(crate) async fn run_check(&self, check: ValueCheck) {
+        self.handle().loads().run(move || check.run()).await;
+    }
+}
+
 impl From<LoadError> for ServiceError {
     fn from(error: LoadError) -> ServiceError {
-        ServiceError::not_applied(ErrorKind::NotReady, format!("{error}; use another server"))
+        // Clients retry the first kind, which gives the repair time.
+        let (kind, advice) = match error.is_lost() {
+            false => (ErrorKind::NotReady, "; use another server"),
+            true => (
+                ErrorKind::Internal,
+                "\nno member has supplied an intact copy; see `kvctl help recovery`",
+            ),
+        };
+        ServiceError::not_applied(kind, format!("{error} ({}){advice}", error.version()))
     }
 }

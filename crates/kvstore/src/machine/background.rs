@@ -55,9 +55,10 @@ impl SlowCommand<Machine> for BackgroundCommand {
     fn run(&mut self) {
         let files = self.store.writable_files().cloned();
         if let Some(files) = files.as_ref().filter(|files| files.must_flush()) {
-            // A full disk bounds the pending values too, because the log cannot grow either.
+            // On a full disk the replica accepts no further values, which bounds the pending ones.
             let is_temporary = |error: &io::Error| is_no_space(error) || is_exhaustion(error);
-            self.flush_error = files.flush().err().filter(|error| !is_temporary(error));
+            let flushed = files.flush_before(self.store.checkpoint_bytes_max());
+            self.flush_error = flushed.err().filter(|error| !is_temporary(error));
         }
         let mut store = self.store.clone();
         let reply = LogCommand::with_entry(&self.command, |command| {

@@ -2,6 +2,7 @@
 
 use std::io::{self, BufWriter, Read, Write};
 
+use bytes::Bytes;
 use raft::StateMachine;
 use raft::storage::{Attachment, Attachments, SnapshotError, SnapshotFile};
 
@@ -54,6 +55,24 @@ pub fn read_saved_state<T>(
         return file.read_state(read);
     }
     convert(file.restore::<Machine>()?.into_store(), read).map_err(|error| file.damaged(&error))
+}
+
+/// Like [`read_saved_state`], without the keys whose values are damaged. It also returns those.
+///
+/// # Errors
+/// The file itself is damaged, or `read` has failed.
+#[doc(hidden)]
+pub fn read_intact_state<T>(
+    file: &SnapshotFile,
+    read: impl FnOnce(&mut dyn Read) -> io::Result<T>,
+) -> Result<(T, Vec<Bytes>), SnapshotError> {
+    if !file.has_attachments() {
+        return Ok((file.read_state(read)?, Vec::new()));
+    }
+    let mut machine = file.restore::<Machine>()?;
+    machine.discard_unreadable().map_err(|error| file.damaged(&error))?;
+    let lost_keys = std::mem::take(&mut machine.lost_keys);
+    Ok((convert(machine.into_store(), read).map_err(|error| file.damaged(&error))?, lost_keys))
 }
 
 /// Loads a backup or a checkpoint. The large values of a backup go to `scratch`.

@@ -19,7 +19,7 @@ use raft::{StateMachine, Undecodable};
 
 #[cfg(feature = "server")]
 pub(crate) use self::checkpoint::load_saved_store;
-pub use self::checkpoint::read_saved_state;
+pub use self::checkpoint::{read_intact_state, read_saved_state};
 use crate::store::compression::expand;
 use crate::store::{
     Applied, FeatureLevel, ImportedState, KeyVersion, LoadError, LogCommand, PREFETCHED_MAX,

@@ -22,6 +22,8 @@ use crate::value_files::ValueFiles;
 pub struct Machine {
     store: Store,
     observer: Observer,
+    /// The keys that a recovery has discarded, because their values are damaged.
+    pub(crate) lost_keys: Vec<Bytes>,
 }
 
 #[derive(Debug, Default)]
@@ -40,7 +42,7 @@ struct Observer {
 
 /// What happened since the observations were last taken.
 #[derive(Debug, Default)]
-pub(crate) struct Observations {
+pub struct Observations {
     /// The commands of the observed sessions, in log order.
     pub(crate) commands: Vec<(SessionTag, Index, WriteResult)>,
     /// The store just before each compaction that followed a transaction or a change, in log order.
@@ -52,7 +54,7 @@ impl Machine {
     /// Observes `store` from now on.
     #[must_use]
     pub fn new(store: Store) -> Machine {
-        Machine { store, observer: Observer::default() }
+        Machine { store, observer: Observer::default(), lost_keys: Vec::new() }
     }
 
     /// The store.
@@ -76,7 +78,8 @@ impl Machine {
         self.observer.nonces = nonces;
     }
 
-    pub(crate) fn take_observations(&mut self) -> Observations {
+    /// Takes what has happened since the last call.
+    pub fn take_observations(&mut self) -> Observations {
         self.observer.has_unpinned_txn = false;
         std::mem::take(&mut self.observer.observations)
     }
@@ -209,6 +212,7 @@ impl StateMachine for Machine {
 
     const STATE_VERSION_MAX: u16 = Store::STATE_VERSION_MAX;
     const TEST_SNAPSHOTS: bool = Store::TEST_SNAPSHOTS;
+    const WRITES_PARITY: bool = true;
 
     fn apply(&mut self, index: Index, command: &Bytes) -> Result<WriteResult, Undecodable> {
         let applied = LogCommand::with_entry(command, |command| {
@@ -294,7 +298,8 @@ impl StateMachine for Machine {
 
     fn background_work(&self) -> Option<BackgroundWork> {
         let files = Arc::clone(self.store.writable_files().filter(|files| files.can_flush())?);
-        Some(Box::new(move || files.flush_in_background()))
+        let checkpoint_bytes = self.store.checkpoint_bytes_max();
+        Some(Box::new(move || files.flush_in_background(checkpoint_bytes)))
     }
 
     fn attached_bytes(&self) -> u64 {
@@ -304,6 +309,26 @@ impl StateMachine for Machine {
     fn wants_snapshot(&self) -> bool {
         let files = self.store.writable_files();
         files.is_some_and(|files| files.wants_checkpoint(self.store.checkpoint_bytes_max()))
+    }
+
+    fn working_bytes(&self) -> u64 {
+        self.store.working_bytes()
+    }
+
+    fn unattached_bytes(&self) -> u64 {
+        self.store.checkpoint_files().map_or(0, |files| files.pending_bytes())
+    }
+
+    fn check_applicable(&self, command: &Bytes) -> io::Result<()> {
+        // `apply` reports a command that cannot be decoded.
+        let checked = LogCommand::with_entry(command, |it| self.store.check_decidable(it));
+        Ok(checked.unwrap_or(Ok(()))?)
+    }
+
+    fn discard_unreadable(&mut self) -> io::Result<Option<String>> {
+        let Some((keys, error)) = self.store.discard_unreadable()? else { return Ok(None) };
+        self.lost_keys = keys;
+        Ok(Some(format!("keys whose values are lost: {} ({error})", self.lost_keys.len())))
     }
 }
 

@@ -1,20 +1,28 @@
 //! The part of a server's status that is newer than `status.rs`: its version, its disk, whether it
 //! refuses writes, and the settings that operators compare between servers.
 
+use std::collections::BTreeSet;
+
+use bytes::Bytes;
 use raft::node::RoleName;
 use raft::replica::Replica;
 
 use super::local::LocalMember;
 use super::peer::Peers;
+use super::purge::step_name;
 use super::state::Server;
 use super::warnings::disk_space::is_disk_full;
 use crate::config::FullConfig;
 use crate::leader::quota::{Quota, StorageUsage};
+use crate::store::{Record, Store};
 use crate::wire::details::{DetailReport, WriteRefusal};
 
 impl Server {
     pub(super) fn detail_report(&self) -> DetailReport {
         let replica = self.local.replica();
+        let damaged = self.local.store().map(Store::damaged_versions).unwrap_or_default();
+        let damaged_keys = BTreeSet::from_iter(damaged.iter().map(Record::key));
+        let purge = replica.and_then(Replica::purge_status);
         DetailReport {
             version: env!("CARGO_PKG_VERSION").to_owned(),
             http_url: self.settings.client_urls.first().cloned(),
@@ -29,6 +37,11 @@ impl Server {
             last_term: self.local.node().map(|node| node.last().term.0),
             build_commit: self.settings.build_commit.map(str::to_owned),
             level_hold: self.settings.level_hold,
+            damaged_values: damaged.len() as u64,
+            // The service removes those that the caller may not read.
+            damaged_keys: damaged_keys.into_iter().map(Bytes::copy_from_slice).collect(),
+            purge_step: purge.map(|purge| step_name(purge.step).to_owned()),
+            purge_bytes_left: purge.map_or(0, |purge| purge.stale_bytes),
         }
     }
 }

@@ -5,10 +5,11 @@ use std::path::PathBuf;
 
 use raft::node::{InvalidNodeId, NodeId, RestoreError};
 use raft::replica::Fatal;
-use raft::storage::{DataDirError, QuorumLossError};
+use raft::storage::{DataDirError, LogError, QuorumLossError};
 use tokio::sync::mpsc;
 
 use crate::config::ConfigError;
+use crate::store::LoadError;
 
 /// Why a server did not start, or stopped without being asked to.
 #[derive(Debug, thiserror::Error)]
@@ -121,6 +122,11 @@ pub enum ServeError {
 #[error("{0}")]
 pub(super) struct InitialMismatch(pub(super) String);
 
+/// The cause of a [`ServeError::Data`] whose damage no other server can repair.
+#[derive(Debug, thiserror::Error)]
+#[error("{0}, and the cluster has no other member with a copy")]
+pub(super) struct OnlyCopyDamaged(pub(super) String);
+
 impl From<getrandom::Error> for ServeError {
     fn from(error: getrandom::Error) -> ServeError {
         ServeError::Random(error.to_string())
@@ -128,6 +134,18 @@ impl From<getrandom::Error> for ServeError {
 }
 
 impl ServeError {
+    /// Whether a committed command needs a damaged value. This does not count as
+    /// [damage](Self::is_damage), because the next start can request a snapshot.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn is_unreadable_value(&self) -> bool {
+        let ServeError::Fatal(Fatal::Log(LogError::Write(wal::WalError::Job(failure)))) = self
+        else {
+            return false;
+        };
+        failure.source.get_ref().is_some_and(|cause| cause.is::<LoadError>())
+    }
+
     /// Whether the data on the disk is damaged.
     #[must_use]
     pub fn is_damage(&self) -> bool {
@@ -139,9 +157,9 @@ impl ServeError {
             }
             ServeError::Restore(RestoreError::Log(_) | RestoreError::TermLost { .. }) => true,
             ServeError::Fatal(Fatal::Log(error)) => error.is_damage(),
-            ServeError::Data { source, .. } => {
-                source.get_ref().is_some_and(|cause| cause.is::<InitialMismatch>())
-            }
+            ServeError::Data { source, .. } => source.get_ref().is_some_and(|cause| {
+                cause.is::<InitialMismatch>() || cause.is::<OnlyCopyDamaged>()
+            }),
             _ => false,
         }
     }

@@ -103,6 +103,13 @@ impl EventLoop {
     fn turn(&mut self) -> Result<Instant, ServeError> {
         let deadline = self.run_service_and_replica();
         snapshot_jobs::run_all(&self.server);
+        for check in self.server.borrow_mut().value_checks.drain(..) {
+            let (server, workers) = (Rc::clone(&self.server), Rc::clone(&self.workers));
+            tokio::task::spawn_local(async move {
+                workers.run_check(check).await;
+                server.borrow().inbox.wake();
+            });
+        }
         deadline
     }
 

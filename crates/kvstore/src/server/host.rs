@@ -13,7 +13,9 @@ use super::warnings::new_cluster::missing_data_warning;
 use crate::leader::lease_timers::LeaseTimers;
 use crate::leader::quota::Quota;
 use crate::peer_identity::KnownPeers;
-use crate::service::{ForwardMessage, Host, Inspection, Machine, Report, SendError, ServiceError};
+use crate::service::{
+    ForwardMessage, Host, Inspection, Machine, Report, SendError, ServiceError, ValueCheck,
+};
 use crate::store::{FeatureLevel, Leases, Store};
 use crate::wire::admin::MemberChange;
 use crate::wire::query::FeatureReport;
@@ -88,6 +90,14 @@ impl Host for Server {
 
     fn unconfirmed_through(&self) -> Option<Index> {
         self.local.running()?.unconfirmed_through()
+    }
+
+    fn run_check(&mut self, check: ValueCheck) {
+        self.value_checks.push(check);
+    }
+
+    fn purge(&mut self) {
+        super::purge::request(&mut self.local);
     }
 
     fn on_lease_renewed(&mut self) {

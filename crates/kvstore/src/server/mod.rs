@@ -55,6 +55,7 @@ mod net;
 mod options;
 mod peer;
 mod platform;
+mod purge;
 mod quorum_loss;
 mod rarely;
 mod removal;
@@ -112,8 +113,8 @@ pub use quorum_loss::prepare_forced_cluster;
 #[doc(hidden)]
 pub use quorum_loss::{
     FirstRevision, FirstRevisionError, NewClusterError, ReservedAddress, RestorePlan, Restored,
-    check_restore_directory, long_revision_warning, prepare_recovery_at, restore, restore_imported,
-    restore_member, restore_with_history,
+    Salvaged, check_restore_directory, long_revision_warning, prepare_recovery_at, restore,
+    restore_imported, restore_member, restore_with_history,
 };
 pub use quorum_loss::{Recovery, prepare_recovery};
 #[doc(hidden)]
@@ -371,6 +372,7 @@ fn spawn_tasks(
     spawn_local(free_memory::run());
     spawn_local(value_repair::scrub(Rc::clone(server)));
     spawn_local(value_repair::repair(Rc::clone(server)));
+    spawn_local(purge::run(Rc::clone(server)));
     spawn_local(comparison::task::run(Rc::clone(server)));
     spawn_local(bootstrap::presence::run(Rc::clone(server)));
 }

@@ -13,6 +13,7 @@ use tokio::sync::Notify;
 use super::error::ServeError;
 use super::layout::{Layout, Prepared};
 use super::options::{Exposure, Launch};
+use super::text::shell_word;
 use super::warnings::insecure;
 use crate::config::{
     Fsync, FullConfig, RaftConfig, ServerConfig, Source, TlsConfig, Url, WalMode, check_directory,
@@ -200,6 +201,11 @@ impl Settings {
     /// The data directory, from the root.
     pub(super) fn data_path(&self) -> PathBuf {
         std::path::absolute(&self.data).unwrap_or_else(|_| self.data.clone())
+    }
+
+    /// The command that salvages the data directory.
+    pub(super) fn recover_command(&self) -> String {
+        format!("kvctl recover --data {}", shell_word(&self.data_path().to_string_lossy()))
     }
 
     /// Opens and locks the data directory, or makes a new one.

@@ -29,6 +29,7 @@ use super::sync_policy::SyncPolicy;
 use super::tls::{Rejections, ServerTls};
 use super::warnings::Warnings;
 use crate::leader::maintenance::Maintenance;
+use crate::service::ValueCheck;
 use crate::transport::command_buffer::CommandBuffer;
 
 /// The server, as its tasks share it. No task keeps it borrowed over an await.
@@ -53,6 +54,8 @@ pub(super) struct Server {
     pub(super) comparison: Comparison,
     pub(super) feed: Feed,
     pub(super) inbox: Inbox,
+    /// The checks that the service has requested in this turn.
+    pub(super) value_checks: Vec<ValueCheck>,
     pub(super) meter: Meter,
     pub(super) sync_policy: SyncPolicy,
     /// Where the commands that peers send are kept.
@@ -90,6 +93,7 @@ impl Server {
             comparison: Comparison::default(),
             feed: Feed::default(),
             inbox: Inbox::new(wake),
+            value_checks: Vec::new(),
             meter: Meter::new(&config.node),
             sync_policy: SyncPolicy::new(config.wal.mode),
             command_buffer: CommandBuffer::default(),

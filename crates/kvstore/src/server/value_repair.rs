@@ -7,7 +7,9 @@ use raft::node::Member;
 use raft::storage::Attachment;
 use tokio::task::spawn_blocking;
 use tokio::time::sleep;
+use wal::disk::is_exhaustion;
 
+use super::local::LocalMember;
 use super::peer::repair::fetch;
 use super::state::SharedServer;
 use crate::store::{Record, Store};
@@ -20,6 +22,9 @@ const REPAIR_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The pause doubles up to this length while no value can be repaired.
 const REPAIR_INTERVAL_MAX: Duration = Duration::from_secs(4);
+
+/// A warning in the log names this many keys.
+const LOGGED_KEYS_MAX: usize = 10;
 
 /// Verifies one file after the other, so that damage is found while other members are intact.
 pub(super) async fn scrub(server: SharedServer) {
@@ -34,6 +39,7 @@ pub(super) async fn scrub(server: SharedServer) {
         let seconds = next.as_ref().map_or(0, Attachment::bytes) / rate;
         if let Some(file) = next
             && let Ok(Err(error)) = spawn_blocking(move || file.verify()).await
+            && !is_exhaustion(&error)
         {
             let text = format!("a value file is damaged, and will be replaced: {error}");
             server.borrow().events.warn("value-damaged", text);
@@ -48,19 +54,27 @@ pub(super) async fn repair(server: SharedServer) {
     loop {
         sleep(pause).await;
         let damaged = server.borrow().local.store().map(Store::damaged_versions);
-        let (damaged, mut failed_count) = (damaged.unwrap_or_default(), 0);
-        let mut members = other_members(&server);
+        let (damaged, mut failed) = (damaged.unwrap_or_default(), Vec::new());
+        let mut members = other_members(&server.borrow().local);
+        // Another member may be restarting, so requests retry until several rounds have failed.
+        let is_last_try = members.is_empty() || pause == REPAIR_INTERVAL_MAX;
         for version in &damaged {
-            failed_count += usize::from(!repair_one(&server, version, &mut members).await);
+            if !repair_one(&server, version, &mut members).await {
+                is_last_try.then(|| version.on_repair_failed());
+                failed.push(version);
+            }
         }
+        let failed_count = failed.len();
         let warn = |text| server.borrow().events.warn("value-damaged", text);
         if failed_count < damaged.len() {
             warn(format!("damaged values that were repaired: {}", damaged.len() - failed_count));
         }
         if failed_count > 0 && failed_count != reported_count {
+            let local = &server.borrow().local;
+            let (names, advice) = (names_for_log(local, &failed), advice(local));
             warn(format!(
-                "damaged values of which no reachable member has a copy: {failed_count}; start the \
-                 other members, or overwrite the keys that cannot be read and compact the history"
+                "damaged values of which no reachable member has a copy: {failed_count} ({names}); \
+                 {advice}"
             ));
         }
         reported_count = failed_count;
@@ -68,8 +82,33 @@ pub(super) async fn repair(server: SharedServer) {
     }
 }
 
-fn other_members(server: &SharedServer) -> Vec<Member> {
-    let local = &server.borrow().local;
+/// Whoever reads the log may have no permission for the keys.
+fn names_for_log(local: &LocalMember, versions: &[&Record]) -> String {
+    if local.store().is_none_or(|store| store.auth().is_enabled()) {
+        return "`kvctl status` shows their keys to users who may read them".to_owned();
+    }
+    let labels = versions.iter().take(LOGGED_KEYS_MAX).map(|version| version.label());
+    let more = (versions.len() > LOGGED_KEYS_MAX).then(|| "and others".to_owned());
+    Vec::from_iter(labels.chain(more)).join(", ")
+}
+
+fn advice(local: &LocalMember) -> String {
+    let overwrite = "overwrite or delete the keys and compact the history";
+    match other_members(local).is_empty() {
+        true => {
+            format!("{overwrite}, or stop the server and run: {}", local.settings.recover_command())
+        }
+        false => format!("start the other members, or {overwrite}"),
+    }
+}
+
+/// The warning for `kvctl status`, while values cannot be read.
+pub(super) fn warning(local: &LocalMember) -> Option<String> {
+    let count = Some(local.store()?.damaged_versions().len()).filter(|count| *count > 0)?;
+    Some(format!("stored values that are damaged on disk: {count}; {}", advice(local)))
+}
+
+fn other_members(local: &LocalMember) -> Vec<Member> {
     let members = local.node().into_iter().flat_map(|node| node.configuration().members());
     members.filter(|member| *member != local.me).collect()
 }

@@ -11,10 +11,11 @@ use super::error::{ErrorKind, ServiceError};
 use super::host::Host;
 use super::refusal;
 use super::request::{Admin, Inspection, Operation, Proposal, Request, Scope};
+use super::response::Report;
 use crate::leader::maintenance::has_applied_own_term;
-use crate::store::FeatureLevel;
 use crate::store::auth::{Caller, Envelope, Need};
 use crate::store::command::{CommandLimits, assemble};
+use crate::store::{FeatureLevel, Keys};
 use crate::wire::lease::LeaseSubject;
 use crate::wire::request::Consistency;
 
@@ -56,6 +57,7 @@ impl Operation {
                     Inspection::Log { .. } | Inspection::Feed { .. } | Inspection::Metrics,
                 )
                 | Admin::Snapshot(_)
+                | Admin::Purge
                 | Admin::ChangeMembers(_)
                 | Admin::ChangeByNumber(_)
                 | Admin::TransferLeadership(_) => Need::Root,
@@ -97,6 +99,16 @@ pub(super) fn check(host: &impl Host, request: &Request) -> Result<(), ServiceEr
             _ => Err(refusal::state_missing(host)),
         },
     }
+}
+
+/// Removes the keys that the caller may not read from a report.
+pub(super) fn hide_keys(host: &impl Host, caller: &Caller, report: &mut Report) {
+    let Report::Details(details) = report else { return };
+    let may_read = |key: &Bytes| {
+        let keys = [Keys::Key(key.clone())];
+        host.store().is_some_and(|store| store.authorize(caller, Need::Read(&keys)).is_ok())
+    };
+    details.retain_damaged_keys(may_read);
 }
 
 /// Whether a server has applied everything that it knows to be committed, in its current term. On

@@ -14,7 +14,7 @@ use super::request::{Access, Admin, Operation, Request, Requester, Routing};
 use super::response::ResponseBody;
 use super::state::Service;
 use super::table::{Origin, PENDING_BYTES_MAX, Pending};
-use super::{admin, alarm, authorize, lease, members, refusal};
+use super::{admin, alarm, authorize, compared_values, lease, members, refusal};
 use crate::leader::maintenance::has_applied_own_term;
 use crate::store::FeatureLevel;
 use crate::store::auth::{AuthError, Caller};
@@ -29,6 +29,8 @@ enum Step {
     Replicate,
     /// It is a write that is authorized only after the replica has confirmed it like a read.
     Confirm,
+    /// It is a write whose compared values must be loaded first.
+    CheckValues,
     /// It is served from what this server has applied.
     ServeLocally,
     WaitForLeader,
@@ -130,6 +132,7 @@ impl<R: Requester> Service<R> {
             Ok(Step::Replicate) => alarm::admit(host, &pending.request.operation)
                 .and_then(|()| input_for(host, pending, key, &mut self.compressor)),
             Ok(Step::Confirm) => return host.push(Input::Read(ReadId(key as u64))),
+            Ok(Step::CheckValues) => return self.check_values(host, key),
             Ok(Step::ServeLocally) => return self.serve_read(host, now, key),
             Ok(Step::WaitForLeader) => return self.wait_for_leader(host, key),
             Err(error) => Err(error),
@@ -191,6 +194,14 @@ impl<R: Requester> Service<R> {
         }
         if access == Access::Write && authorize::needs_confirmation(host, request) {
             return Ok(Step::Confirm);
+        }
+        if compared_values::needs_check(host, request) {
+            // An earlier leader may have proposed it, in which case it must not be refused.
+            return Ok(if has_applied_own_term(node) {
+                Step::CheckValues
+            } else {
+                Step::WaitForLeader
+            });
         }
         Ok(Step::Replicate)
     }
@@ -271,8 +282,14 @@ impl<R: Requester> Service<R> {
                 Served::NotLeader => return self.dispatch(host, now, key),
             },
             Operation::Admin(admin) => match **admin {
-                Admin::Inspect(inspection) => {
-                    host.inspect(inspection).map(|report| ResponseBody::Report(Box::new(report)))
+                Admin::Inspect(inspection) => host.inspect(inspection).map(|mut report| {
+                    authorize::hide_keys(host, &pending.request.caller, &mut report);
+                    ResponseBody::Report(Box::new(report))
+                }),
+                Admin::Purge => {
+                    host.purge();
+                    let view = host.store().map(|store| ResponseBody::View(self.view(store)));
+                    view.ok_or_else(|| refusal::state_missing(host))
                 }
                 Admin::Snapshot(_) => admin::snapshot(host),
                 Admin::Cluster(_) => {
@@ -348,6 +365,7 @@ fn input_for<R>(
         Operation::Admin(admin) => match &**admin {
             Admin::Inspect(_)
             | Admin::Snapshot(_)
+            | Admin::Purge
             | Admin::Cluster(_)
             | Admin::ChangeByNumber(_) => read,
             Admin::ChangeMembers(change) => Input::Change(token, host.resolve_change(change)?),

@@ -10,6 +10,7 @@ use super::error::ServiceError;
 use super::forward::message::ForwardMessage;
 use super::request::Inspection;
 use super::response::Report;
+use super::value_check::ValueCheck;
 use crate::leader::lease_timers::LeaseTimers;
 use crate::leader::quota::Quota;
 use crate::machine::observed::Machine;
@@ -53,6 +54,14 @@ pub trait Host {
 
     /// The leases and their timers, if this server leads and has applied an entry of its term.
     fn lease_timers(&mut self) -> Option<(&Leases, &mut LeaseTimers)>;
+
+    /// Runs a check where it may wait for the disk, and then takes another turn.
+    fn run_check(&mut self, check: ValueCheck);
+
+    /// Calls [`Replica::purge`].
+    fn purge(&mut self) {
+        self.replica_mut().into_iter().for_each(Replica::purge);
+    }
 
     /// Counts a successful keep-alive, for metrics.
     fn on_lease_renewed(&mut self) {}

@@ -16,6 +16,7 @@
 //! | `authorize.rs` | what each operation needs, and when that is checked |
 //! | `catch_up.rs` | when a server that has started may serve stale reads |
 //! | `quota.rs` | which writes fit the storage quota |
+//! | `compared_values.rs`, `value_check.rs` | the stored values that a command compares |
 //! | `turn.rs` | from the replica to a response |
 //! | `waiting.rs` | waits for a leader or a revision, and deadlines |
 //! | `lease.rs`, `admin.rs` | keep-alives; membership changes and leadership transfers |
@@ -29,6 +30,7 @@ mod authorize;
 mod catch_up;
 mod client_urls;
 mod cluster;
+mod compared_values;
 mod dispatch;
 mod error;
 mod forward;
@@ -44,6 +46,7 @@ mod response;
 mod state;
 mod table;
 mod turn;
+mod value_check;
 mod waiting;
 
 pub use crate::machine::background::BackgroundCommand;
@@ -64,6 +67,7 @@ pub use response::{
     ResponseBody, TxnResults,
 };
 pub use state::{Service, ServiceOptions};
+pub use value_check::ValueCheck;
 pub(crate) use {
     admin::parse_id, refusal::awaited_members, refusal::role_of, request::TIMEOUT_MAX,
     table::PENDING_BYTES_MAX,

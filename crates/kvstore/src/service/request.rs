@@ -120,6 +120,8 @@ pub enum Admin {
     Inspect(Inspection),
     /// Returns the whole state, for a backup.
     Snapshot(Consistency),
+    /// Starts to remove deleted data from this server's files, and returns a view.
+    Purge,
     /// Returns the members and the leader. A stale report is made with or without a leader.
     Cluster(Consistency),
     /// Changes the membership.
@@ -200,6 +202,8 @@ pub struct Proposal {
     kept_values: u32,
     /// The size of the parts that it joins.
     uploaded_bytes: u32,
+    /// It may compare values, and this server has not tried to load them yet.
+    pub(super) needs_value_check: bool,
     reads: Option<Box<[Keys]>>,
 }
 
@@ -219,6 +223,7 @@ impl Proposal {
             set_count: small(mutation.set_count()),
             kept_values: small(mutation.kept_value_count() as u64),
             uploaded_bytes: small(mutation.uploaded_bytes()),
+            needs_value_check: mutation.may_compare_values(),
             reads: None,
         }
     }
@@ -373,7 +378,9 @@ impl Operation {
             Operation::Lease(_) => Access::LeaderRead,
             Operation::Admin(admin) => match **admin {
                 Admin::Inspect(Inspection::Feed { .. }) => Access::LinearizableRead,
-                Admin::Inspect(_) | Admin::Cluster(Consistency::Stale) => Access::Local,
+                Admin::Inspect(_) | Admin::Cluster(Consistency::Stale) | Admin::Purge => {
+                    Access::Local
+                }
                 Admin::Snapshot(consistency) | Admin::Cluster(consistency) => consistency.into(),
                 Admin::ChangeMembers(_)
                 | Admin::ChangeByNumber(_)

@@ -18,6 +18,7 @@ use super::publisher::Publisher;
 use super::request::Requester;
 use super::response::{Response, ResponseBody};
 use super::table::{Origin, RequestTable};
+use super::value_check::CheckResult;
 use crate::leader::maintenance::has_applied_own_term;
 use crate::store::command::CommandLimits;
 use crate::store::compression::{Compression, Compressor};
@@ -61,8 +62,8 @@ impl Leadership {
 /// The requests of one server. `R` is the return address that its front ends use.
 ///
 /// Invariant: an entry of `table` is in exactly one place: with the replica, in
-/// `waiting_for_leader`, in `waiting_for_quota`, in `waiting_for_reset`, or in both sets of waits
-/// for a revision.
+/// `waiting_for_leader`, in `waiting_for_quota`, in `waiting_for_values`, in `waiting_for_reset`,
+/// or in both sets of waits for a revision.
 #[derive(Debug)]
 pub struct Service<R> {
     pub(super) options: ServiceOptions,
@@ -77,6 +78,8 @@ pub struct Service<R> {
     pub(super) waiting_for_leader: BTreeSet<(Duration, usize)>,
     /// Writes that wait for the writes in flight, oldest first.
     pub(super) waiting_for_quota: VecDeque<usize>,
+    /// Writes whose compared values are being loaded.
+    pub(super) waiting_for_values: Vec<(usize, Arc<CheckResult>)>,
     /// Confirmed keep-alives that wait for the removal of their lease's checkpoint.
     pub(super) waiting_for_reset: Vec<usize>,
     /// The leader's count of ended checkpoint commands when those keep-alives were last tried.
@@ -113,6 +116,7 @@ impl<R: Requester> Service<R> {
             member_changes: MemberChanges::new(options.election_timeout),
             waiting_for_leader: BTreeSet::new(),
             waiting_for_quota: VecDeque::new(),
+            waiting_for_values: Vec::new(),
             waiting_for_reset: Vec::new(),
             checkpoints_ended: None,
             waiting_for_revision: BTreeSet::new(),

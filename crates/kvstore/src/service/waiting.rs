@@ -120,6 +120,7 @@ impl<R: Requester> Service<R> {
             let error = refusal::no_leader(host).with_outage(self.outage);
             self.respond(host, now, key, Err(error));
         }
+        self.end_value_checks(host, now);
         self.dispatch_queued_writes(host, now);
         if !self.waiting_for_reset.is_empty() {
             self.retry_keep_alives(host, now);

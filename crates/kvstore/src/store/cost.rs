@@ -15,12 +15,18 @@ use super::keyspace::Keyspace;
 use super::nested::{NestedTxn, SignedOperand, Step};
 use super::txn::Transaction;
 use super::upload::{LargeTxn, REQUEST_BYTES_MAX};
-use super::{Condition, KeyRange, Keys, LeaseId, LogCommand, Mutation, Record, Store, Txn, View};
+use super::{
+    Compaction, Condition, FeatureLevel, KeyRange, Keys, LeaseId, LogCommand, Mutation, Record,
+    Store, Txn, View,
+};
 
 const PAGE_BYTES: u64 = 4096;
 
 /// A compaction frees a bounded amount of memory.
 const COMPACTION_WORK: u64 = 1024;
+
+/// A strict one also drops what its revision has replaced. This is about the size of one change.
+const DROPPED_BYTES_PER_UNIT: u64 = 256;
 
 /// The work of a large transaction is unknown until it is decoded, which is itself slow. Loading a
 /// value can take any time.
@@ -48,6 +54,11 @@ impl Store {
             Mutation::Txn(txn) => keyspace.txn_work(&txn.tree, limit),
             Mutation::Revoke(id) => keyspace.lease_work(*id, limit),
             Mutation::Expire(grant) => keyspace.lease_work(grant.id, limit),
+            Mutation::Compact(revision, Compaction::Strict) => {
+                let history = keyspace.history().filter(|_| self.level >= FeatureLevel::PURGE);
+                let bytes = history.map_or(0, |history| history.replaced_bytes_max(*revision));
+                COMPACTION_WORK + bytes / DROPPED_BYTES_PER_UNIT
+            }
             Mutation::Compact(..) => COMPACTION_WORK,
             Mutation::LargeTxn(_) => UNKNOWN_WORK,
             Mutation::Put(..)
@@ -89,10 +100,6 @@ impl Keyspace {
         let written = txn.steps().filter_map(|step| match step {
             Step::Delete(Keys::Key(_)) => None,
             Step::Delete(keys) => Some((keys.to_range(), Access::Metadata)),
-            // A put that keeps its value copies it.
-            Step::Put { key, value: None, .. } => {
-                Some((Keys::Key(key.clone()).to_range(), Access::Value))
-            }
             _ => None,
         });
         let records = compared
@@ -158,7 +165,7 @@ impl Mutation<'_> {
         count
     }
 
-    /// The number of puts that keep the value of their key. Each adds a copy of it to the history.
+    /// The number of puts that keep the value of their key. Each counts fully in the history.
     pub(crate) fn kept_value_count(&self) -> usize {
         match self {
             Mutation::Txn(txn) => {
@@ -166,6 +173,19 @@ impl Mutation<'_> {
             }
             Mutation::LargeTxn(txn) => txn.kept_value_count as usize,
             _ => 0,
+        }
+    }
+
+    /// Whether its result may depend on the current value of a key.
+    pub(crate) fn may_compare_values(&self) -> bool {
+        match self {
+            Mutation::Put(_, _, condition) | Mutation::Delete(_, condition) => {
+                matches!(condition, Condition::Value(_))
+            }
+            Mutation::Txn(txn) => {
+                txn.tree.conditions().any(|it| matches!(it.operand, SignedOperand::Value(_)))
+            }
+            other => other.large_txn().is_some(),
         }
     }
 

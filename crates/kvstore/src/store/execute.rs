@@ -194,7 +194,9 @@ impl Executor<'_> {
             Mutation::Grant(id, ttl) => return Ok(keyspace.grant(self.seed, id, ttl)?),
             Mutation::Revoke(id) => return Ok(keyspace.revoke(id)?),
             Mutation::Expire(grant) => return Ok(keyspace.expire(grant)?),
-            Mutation::Compact(revision, kind) => return Ok(compact(keyspace, revision, kind)?),
+            Mutation::Compact(revision, kind) => {
+                return Ok(compact(keyspace, (revision, kind), *self.level)?);
+            }
             Mutation::UploadPart(ref part) => {
                 self.uploads.add(part);
                 let bytes_max = &mut *self.large_value_bytes_max;
@@ -237,7 +239,11 @@ impl Executor<'_> {
     }
 }
 
-fn compact(keyspace: &mut Keyspace, revision: Revision, kind: Compaction) -> WriteResult {
+fn compact(
+    keyspace: &mut Keyspace,
+    (revision, kind): (Revision, Compaction),
+    level: FeatureLevel,
+) -> WriteResult {
     if kind == Compaction::Strict {
         if let Some(last) = keyspace.last_compaction().filter(|last| revision <= *last) {
             return Err(Rejection::Compacted { revision, oldest: Revision(last.0 + 1) }.into());
@@ -252,6 +258,10 @@ fn compact(keyspace: &mut Keyspace, revision: Revision, kind: Compaction) -> Wri
         Compaction::Idempotent | Compaction::Strict => HistoryStart::at(revision),
         Compaction::Through => HistoryStart::after(revision),
     });
+    // Native watches were released with the previous versions of the compacted revision.
+    if kind == Compaction::Strict && level >= FeatureLevel::PURGE {
+        history.drop_replaced();
+    }
     Ok(WriteOutcome::Compacted(history.start().compacted))
 }
 

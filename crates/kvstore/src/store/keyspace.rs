@@ -217,15 +217,37 @@ impl Keyspace {
         lease: Option<LeaseId>,
         path: &TreePath,
     ) -> KeyState {
+        self.put_record((key, value.len()), lease, path, |files, entry, change| {
+            Record::new_in(files, EntryRef { value, ..entry }, change)
+        })
+    }
+
+    /// Like [`put`](Self::put), with the value of `current`. That is neither read nor copied.
+    pub(super) fn put_same_value(&mut self, current: &Record, lease: Option<LeaseId>) {
+        let content = (current.key(), current.value_len());
+        self.put_record(content, lease, &TreePath::default(), |_, entry, change| {
+            current.with_same_value(entry, change)
+        });
+    }
+
+    /// `make` gets the entry without its value, and the number of the change.
+    #[inline]
+    fn put_record(
+        &mut self,
+        (key, value_len): (&[u8], usize),
+        lease: Option<LeaseId>,
+        path: &TreePath,
+        make: impl Fn(Option<&Arc<ValueFiles>>, EntryRef<'_>, u64) -> Record,
+    ) -> KeyState {
         self.counts.puts += 1;
-        self.counts.put_bytes += (key.len() + value.len()) as u64;
+        self.counts.put_bytes += (key.len() + value_len) as u64;
         let revision = self.next_revision();
         let history = self.history.as_mut().map(Arc::make_mut);
         let change = history.as_ref().map_or(0, |history| history.next_change());
-        self.live_bytes += (key.len() + value.len()) as u64;
+        self.live_bytes += (key.len() + value_len) as u64;
         let mut new_record = |state| {
-            let entry = EntryRef { key, value, state, lease };
-            let record = Record::new_in(self.files.as_ref(), entry, change);
+            let entry = EntryRef { key, value: &[], state, lease };
+            let record = make(self.files.as_ref(), entry, change);
             self.stored_bytes += record.stored_bytes();
             record
         };

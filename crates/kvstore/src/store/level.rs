@@ -19,8 +19,10 @@ impl FeatureLevel {
     pub const ETCD: FeatureLevel = FeatureLevel(3);
     /// Long keys, large transactions and stores, alarms, and updates of a member's address.
     pub const LARGE: FeatureLevel = FeatureLevel(4);
+    /// Compactions of etcd's API that also drop the values which their own revision has replaced.
+    pub const PURGE: FeatureLevel = FeatureLevel(5);
     /// The highest level that this program can apply.
-    pub const SUPPORTED: FeatureLevel = FeatureLevel::LARGE;
+    pub const SUPPORTED: FeatureLevel = FeatureLevel::PURGE;
 }
 
 impl fmt::Display for FeatureLevel {

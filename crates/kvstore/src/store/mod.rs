@@ -47,6 +47,7 @@ pub(crate) mod cost;
 #[doc(hidden)]
 pub mod counts;
 #[cfg(feature = "service")]
+mod damage;
 mod digest;
 #[cfg(feature = "service")]
 mod execute;
@@ -77,6 +78,7 @@ mod tests;
 mod tree;
 #[cfg(feature = "service")]
 mod value;
+mod value_order;
 #[cfg(feature = "service")]
 mod view;
 

@@ -79,6 +79,7 @@ pub enum Compaction {
     /// It succeeds even if the history starts later already.
     Idempotent,
     /// As in etcd, it is rejected unless its revision is above that of the last compaction.
+    /// From feature level 5, it also drops the versions that its revision has replaced.
     Strict,
     /// It also discards the changes of its own revision.
     Through,

@@ -70,6 +70,14 @@ impl Record {
         Box::from(&*piece(entry, change))
     }
 
+    /// A version for `entry`, whose own value must be empty, with the value of this record.
+    pub(super) fn with_same_value(&self, entry: EntryRef<'_>, change: u64) -> Record {
+        match self.stored() {
+            Some(value) => Record::of_stored(value.share(Record::head(entry, change))),
+            None => Record::new(EntryRef { value: self.inline_value(), ..entry }, change),
+        }
+    }
+
     pub(super) fn of_stored(value: Arc<StoredValue>) -> Record {
         Record(Form::Stored(value))
     }
@@ -155,7 +163,7 @@ impl Record {
     #[inline]
     pub fn load(&self) -> Result<LoadedRecord<'_>, LoadError> {
         let Some(value) = self.stored() else { return Ok(LoadedRecord(Cow::Borrowed(self))) };
-        value.load().map(LoadedRecord::of_piece).map_err(LoadError::of)
+        value.load().map(LoadedRecord::of_piece).map_err(|error| LoadError::of(self, error))
     }
 
     /// Announces a [`load`](Self::load), so that the disk can serve several at the same time.
@@ -167,7 +175,7 @@ impl Record {
     /// Like [`load`](Self::load), for a read that is likely to be repeated.
     pub(super) fn load_and_cache(&self) -> Result<LoadedRecord<'_>, LoadError> {
         let Some(value) = self.stored() else { return Ok(LoadedRecord(Cow::Borrowed(self))) };
-        value.load_and_cache().map(LoadedRecord::of_piece).map_err(LoadError::of)
+        value.load_and_cache().map(LoadedRecord::of_piece).map_err(|it| LoadError::of(self, it))
     }
 
     /// The length of the value, wherever it is.

@@ -7,9 +7,6 @@ use super::reading::{ReadError, Reading, Work};
 use super::record::Record;
 use super::{Keys, Order};
 
-/// Comparing this many bytes of values counts as one unit of work.
-const COMPARED_BYTES_PER_UNIT: u64 = 256;
-
 /// A query. Its parts apply in the order of the fields.
 #[derive(Clone, Debug)]
 pub struct Selector {
@@ -76,7 +73,6 @@ impl Selector {
             && self.mod_revisions.contains(&state.mod_revision.0)
     }
 
-    #[expect(clippy::disallowed_methods, reason = "`select` loads the values that it sorts by")]
     fn compare(&self, left: &Record, right: &Record) -> Ordering {
         let (left_state, right_state) = (left.state(), right.state());
         let ordering = match self.sort_by {
@@ -84,7 +80,8 @@ impl Selector {
             SortKey::Version => left_state.version.cmp(&right_state.version),
             SortKey::CreateRevision => left_state.create_revision.cmp(&right_state.create_revision),
             SortKey::ModRevision => left_state.mod_revision.cmp(&right_state.mod_revision),
-            SortKey::Value => left.expect_entry().value.cmp(right.expect_entry().value),
+            // `sort_by_value` loads the values instead.
+            SortKey::Value => Ordering::Equal,
         };
         if self.order == Order::Descending { ordering.reverse() } else { ordering }
     }
@@ -114,19 +111,15 @@ impl Reading<'_> {
             }
         }
         let count = if saw_all { seen } else { self.count(&selector.keys, work)? };
-        let loaded: Vec<_>;
-        if !is_presorted {
-            if selector.sort_by == SortKey::Value {
-                let bytes: u64 = selected.iter().map(|record| record.live_bytes()).sum();
-                work.spend(bytes / COMPARED_BYTES_PER_UNIT)?;
-                loaded = selected.iter().map(|it| self.load(it, work)).collect::<Result<_, _>>()?;
-                selected = loaded.iter().map(|record| &**record).collect();
-            }
+        let kept = usize::try_from(limit).unwrap_or(usize::MAX);
+        if selector.sort_by == SortKey::Value {
+            self.sort_by_value(&mut selected, (selector.order, kept), work)?;
+        } else if !is_presorted {
             work.spend(selected.len() as u64)?;
             selected.sort_by(|left, right| selector.compare(left, right));
         }
         let has_more = selected.len() as u64 > limit;
-        selected.truncate(usize::try_from(limit).unwrap_or(usize::MAX));
+        selected.truncate(kept);
         Ok(Selection { records: selected.into_iter().cloned().collect(), has_more, count })
     }
 }

@@ -12,6 +12,9 @@ use crate::value_files::{REFERENCE_BYTES_MAX, StoredValue, ValueFiles};
 /// What a checkpoint says about each file, as a part of the smallest usual file.
 const FILE_LIST_DIVISOR: u64 = 1024;
 
+/// A message shows this much of a key.
+const LABEL_BYTES_MAX: usize = 200;
+
 impl Store {
     /// Lets `files` keep the large values of later writes. From then on, read this store only
     /// through the methods that return a [`Record`] or can fail.
@@ -42,7 +45,7 @@ impl Store {
     }
 
     /// The files that the next snapshot would refer to. A small store has none.
-    fn checkpoint_files(&self) -> Option<&Arc<ValueFiles>> {
+    pub(crate) fn checkpoint_files(&self) -> Option<&Arc<ValueFiles>> {
         self.writable_files().filter(|files| files.file_bytes() > 0 || files.can_flush())
     }
 
@@ -69,6 +72,12 @@ impl Store {
     /// The disk space that the next snapshot needs, even if the disk is full by then.
     pub(crate) fn snapshot_space_bytes(&self) -> u64 {
         self.checkpoint_bytes_max() + self.checkpoint_files().map_or(0, |it| it.reserve_bytes())
+    }
+
+    /// The part of that space without which the snapshot itself still fits.
+    pub(crate) fn working_bytes(&self) -> u64 {
+        self.checkpoint_files()
+            .map_or(0, |it| it.reserve_bytes().saturating_sub(it.pending_bytes()))
     }
 
     /// The versions whose values cannot be read.
@@ -109,6 +118,22 @@ impl Record {
             length: self.value_len() as u32,
             checksum: self.value_checksum(),
         }
+    }
+
+    /// The key and the revision, for a message.
+    pub(crate) fn label(&self) -> String {
+        let key = self.key().get(..LABEL_BYTES_MAX).unwrap_or(self.key());
+        let more = if key.len() < self.key().len() { "..." } else { "" };
+        let revision = self.state().mod_revision;
+        match str::from_utf8(key) {
+            Ok(text) => format!("key {text:?}{more} at revision {revision}"),
+            Err(_) => format!("key \"{}\"{more} at revision {revision}", key.escape_ascii()),
+        }
+    }
+
+    /// Records that no member has supplied the damaged value, so that requests stop retrying.
+    pub(crate) fn on_repair_failed(&self) {
+        self.stored().inspect(|value| value.on_repair_failed());
     }
 
     /// Replaces a damaged value. Returns false, and changes nothing, unless `value` has the length

@@ -26,8 +26,16 @@ const READS_AHEAD_MAX: usize = 32;
 
 /// A stored value cannot be read. It is never reported as missing or empty instead.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("cannot read a stored value: {0}")]
-pub struct LoadError(Box<str>);
+#[error("cannot read a stored value: {}", .0.cause)]
+pub struct LoadError(Box<FailedLoad>);
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+struct FailedLoad {
+    cause: String,
+    /// It is not displayed, because not every reader of a message may know the key.
+    version: String,
+    is_lost: bool,
+}
 
 /// A result that is selected, and may lack values that are only on disk.
 #[derive(Debug)]
@@ -68,8 +76,24 @@ pub trait HasValues {
 }
 
 impl LoadError {
-    pub(super) fn of(cause: impl fmt::Display) -> LoadError {
-        LoadError(cause.to_string().into())
+    #[cold]
+    pub(super) fn of(record: &Record, cause: impl fmt::Display) -> LoadError {
+        let is_lost = record.stored().is_some_and(|value| value.is_lost());
+        LoadError(Box::new(FailedLoad {
+            cause: cause.to_string(),
+            version: record.label(),
+            is_lost,
+        }))
+    }
+
+    /// The key and the revision of the value.
+    pub(crate) fn version(&self) -> &str {
+        &self.0.version
+    }
+
+    /// Whether the repair has failed, so that a retry is unlikely to succeed.
+    pub(crate) fn is_lost(&self) -> bool {
+        self.0.is_lost
     }
 }
 

@@ -1,17 +1,16 @@
-//! Garbage collection: moves the live values out of files that are mostly dead or damaged.
+//! Garbage collection: moves the live values out of files that are mostly dead, damaged or stale.
 //!
 //! It is the first step of a checkpoint, because only a checkpoint that no longer lists a file
 //! allows its removal. It moves only the values of that checkpoint. A value that only an older view
 //! has stays where it is, and keeps its file on the disk until the view ends. A file that was
 //! written since the previous checkpoint then also waits for the next one.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
 use raft::storage::{Attachment, AttachmentId};
-use wal::disk::is_no_space;
 
 use super::file::ValueFile;
 use super::flush::{Batch, encode};
@@ -28,6 +27,9 @@ const SCARCE_FILES: u64 = 16;
 
 /// One checkpoint moves the values of this many files, which bounds the space that it needs.
 const MOVED_FILES_MAX: u64 = 8;
+
+/// For a purge, one checkpoint uses at most this part of the free space.
+const PURGE_SPACE_DIVISOR: u64 = 4;
 
 /// A checkpoint of many values takes long, so it may move this much for each of them.
 const MOVED_BYTES_PER_VALUE: u64 = 256;
@@ -51,14 +53,17 @@ impl Survivors {
 }
 
 impl ValueFiles {
-    /// Whether a checkpoint would replace a damaged file, or free enough space to be worth
-    /// `checkpoint_bytes`.
+    /// Whether a checkpoint would replace a damaged or stale file, or free enough space to be
+    /// worth `checkpoint_bytes`.
     pub(crate) fn wants_checkpoint(&self, checkpoint_bytes: u64) -> bool {
         let files = locked(&self.files).clone();
         if files.is_empty() {
             return false;
         }
-        if files.iter().any(|file| file.attachment().is_damaged()) && self.unreadable().is_empty() {
+        let places = self.unreadable().into_iter().filter_map(|value| value.place());
+        let awaiting_repair = BTreeSet::from_iter(places.map(|place| place.file.id()));
+        let mut others = files.iter().filter(|file| !awaiting_repair.contains(&file.id()));
+        if others.any(|file| file.attachment().is_damaged() || file.attachment().is_stale()) {
             return true;
         }
         let (mut dead, mut garbage, mut total) = (0, 0, 0);
@@ -88,7 +93,10 @@ impl ValueFiles {
     where
         I: Iterator<Item = &'a Arc<StoredValue>>,
     {
-        self.flush_for_checkpoint();
+        self.flush_for_checkpoint(checkpoint_bytes);
+        if self.attachments.take_purge_request() {
+            self.begin_purge(checkpoint_bytes, values());
+        }
         let mut needed = survey(values());
         let victims = self.choose_victims(&needed);
         if !victims.is_empty() {
@@ -116,7 +124,8 @@ impl ValueFiles {
         if is_scarce { SCARCE_GARBAGE_DIVISOR } else { GARBAGE_DIVISOR }
     }
 
-    /// The damaged files, and then those with the largest share of garbage.
+    /// The damaged files, and then those with the largest share of garbage. A stale file is chosen
+    /// however little garbage it has.
     fn choose_victims(&self, survey: &Survey) -> Vec<AttachmentId> {
         let sum = |field: fn(&Survivors) -> u64| survey.values().map(field).sum::<u64>();
         let mut garbage = sum(Survivors::garbage_bytes);
@@ -128,11 +137,14 @@ impl ValueFiles {
             (!it.file.attachment().is_damaged(), (it.bytes << 16) / it.file.value_bytes().max(1))
         });
         let (divisor, mut victims) = (self.garbage_divisor(), Vec::new());
+        let mut purge_space = self.attachments.free_bytes() / PURGE_SPACE_DIVISOR;
         for survivors in candidates {
             let attachment = survivors.file.attachment();
-            if budget == 0 || !attachment.is_damaged() && garbage <= total / divisor {
-                break;
+            let is_purged = attachment.is_stale() && attachment.bytes() <= purge_space;
+            if budget == 0 || !attachment.is_damaged() && !is_purged && garbage <= total / divisor {
+                continue;
             }
+            purge_space = purge_space.saturating_sub(attachment.bytes());
             garbage -= survivors.garbage_bytes();
             total -= survivors.garbage_bytes();
             budget = budget.saturating_sub(survivors.length);
@@ -159,22 +171,26 @@ impl ValueFiles {
         }
         let (mut batch, mut bytes) = (Batch::new(), 0);
         for mut content in victims.iter().filter_map(|victim| contents.remove(victim)) {
-            let length: u64 = content.iter().map(|(_, value)| u64::from(value.length())).sum();
+            content.sort_by_key(|(offset, _)| *offset);
+            // Versions that share a value must share its new place too.
+            let groups = || content.chunk_by(|one, next| one.0 == next.0);
+            let length_of = |group: &[(u32, &Arc<StoredValue>)]| {
+                group.first().map_or(0, |(_, value)| u64::from(value.length()))
+            };
+            let length: u64 = groups().map(length_of).sum();
             let spare = self.attachments.spare_bytes(checkpoint_bytes);
             if bytes + length > self.options.file_bytes.min(spare) {
                 self.rewrite(&std::mem::take(&mut batch), checkpoint_bytes)?;
                 bytes = 0;
             }
-            content.sort_by_key(|(offset, _)| *offset);
-            for (_, value) in content {
-                // Equal files are one victim, which can therefore have any number of values.
-                if bytes >= 2 * self.options.file_bytes {
-                    self.rewrite(&std::mem::take(&mut batch), checkpoint_bytes)?;
-                    bytes = 0;
-                }
-                bytes += u64::from(value.length());
+            bytes += length;
+            for group in groups() {
                 // An unreadable value stays until it is repaired.
-                batch.extend(value.load().ok().map(|piece| (Arc::clone(value), piece)));
+                let Some(piece) = group.iter().find_map(|(_, value)| value.load().ok()) else {
+                    continue;
+                };
+                let mut piece = Some(piece);
+                batch.extend(group.iter().map(|(_, value)| (Arc::clone(value), piece.take())));
             }
         }
         self.rewrite(&batch, checkpoint_bytes)
@@ -191,14 +207,7 @@ impl ValueFiles {
         if self.attachments.spare_bytes(checkpoint_bytes) < needed {
             return Err(io::ErrorKind::StorageFull.into());
         }
-        let bytes = match self.write(&content, batch) {
-            Err(error) if is_no_space(&error) => {
-                let released = needed.max(2 * self.options.file_bytes);
-                self.attachments.release_reserved(released, checkpoint_bytes)?;
-                self.write(&content, batch)?
-            }
-            written => written?,
-        };
+        let bytes = self.write(&content, batch, checkpoint_bytes)?;
         self.counters.collected_bytes.fetch_add(bytes, Relaxed);
         Ok(())
     }
@@ -207,7 +216,7 @@ impl ValueFiles {
     /// that cannot be flushed, and for the collection. It is steady between flushes.
     pub(crate) fn reserve_bytes(&self) -> u64 {
         let one_file = self.options.file_bytes;
-        self.pending_bytes().max(one_file) + one_file.min(self.file_bytes())
+        self.pending_bytes().max(one_file) + one_file.min(self.file_bytes()).max(1)
     }
 }
 

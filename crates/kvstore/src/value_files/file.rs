@@ -4,10 +4,13 @@
 //!   0  magic "KVCTLVAL"     8  version u32     12  crc32 of the dictionary
 //!  16  the zstd dictionary, which may be empty
 //!      the values, each as it is or as one zstd frame
+//!      a copy of everything before the values, unless the dictionary is empty
 //! ```
 //!
 //! Numbers are little endian. A file has no index: the checkpoint has the size of its header, and
 //! the place, length and checksum of each value. A start therefore reads no value file.
+//!
+//! Older files lack the copy, and older programs ignore it.
 
 use std::cell::RefCell;
 use std::io;
@@ -15,6 +18,7 @@ use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 
 use raft::storage::{Attachment, AttachmentId};
+use wal::disk::is_exhaustion;
 use zstd::bulk::Compressor;
 use zstd::zstd_safe::{DCtx, DDict};
 
@@ -76,8 +80,14 @@ impl Content {
             (offset as u32, stored.len() as u32)
         };
         let places = values.iter().map(append).collect();
+        bytes.extend_from_within(..copy_bytes(header_bytes) as usize);
         Ok(Content { bytes, header_bytes, places })
     }
+}
+
+/// The size of the copy of a header.
+fn copy_bytes(header_bytes: u32) -> u64 {
+    if header_bytes as usize > FIXED_HEADER_BYTES { header_bytes.into() } else { 0 }
 }
 
 /// Returns the frame of a value, if that saves at least an eighth.
@@ -110,9 +120,17 @@ impl ValueFile {
         self.header_bytes
     }
 
-    /// The size of all its values, dead or live.
+    /// The size of all its values, dead or live. For an older file it is slightly too small.
     pub(super) fn value_bytes(&self) -> u64 {
-        self.attachment.bytes().saturating_sub(self.header_bytes.into())
+        let other_bytes = u64::from(self.header_bytes) + copy_bytes(self.header_bytes);
+        self.attachment.bytes().saturating_sub(other_bytes)
+    }
+
+    /// Whether distinct values of this total size are all that it has.
+    pub(super) fn has_only(&self, value_bytes: u64) -> bool {
+        let has_copy = || self.read_copy().is_ok_and(|copy| intact_dictionary(&copy).is_some());
+        self.attachment.bytes() == u64::from(self.header_bytes) + value_bytes
+            || self.value_bytes() == value_bytes && has_copy()
     }
 
     pub(super) fn garbage_bytes(&self) -> u64 {
@@ -148,15 +166,66 @@ impl ValueFile {
         if let Some(dictionary) = self.dictionary.get() {
             return Ok(dictionary);
         }
-        let bytes = (self.header_bytes as usize).min(FIXED_HEADER_BYTES + dictionary::BYTES_MAX);
-        let mut header = vec![0; bytes];
-        self.attachment.read_at(&mut header, 0)?;
-        let parts = header.strip_prefix(PREFIX).and_then(<[u8]>::split_first_chunk);
-        let intact = parts.filter(|(sum, bytes)| crc32fast::hash(bytes).to_le_bytes() == **sum);
-        let dictionary = intact.and_then(|(_, bytes)| DDict::try_create(bytes));
-        let dictionary = dictionary.ok_or_else(|| corrupt("the header of the file is corrupt"))?;
+        let bytes = match copy_bytes(self.header_bytes) {
+            0 => Vec::new(),
+            _ => self.read_dictionary()?,
+        };
+        let dictionary = DDict::try_create(&bytes).ok_or_else(corrupt_header)?;
         Ok(self.dictionary.get_or_init(|| dictionary))
     }
+
+    /// One damaged dictionary would make all values unreadable, so it is restored if possible. A
+    /// wrong result cannot be served, because each value has a checksum.
+    fn read_dictionary(&self) -> io::Result<Vec<u8>> {
+        let mut header = match self.read_header(0) {
+            Err(error) if is_exhaustion(&error) => return Err(error),
+            read => read,
+        };
+        if let Some(dictionary) = header.as_deref().ok().and_then(intact_dictionary) {
+            return Ok(dictionary.to_vec());
+        }
+        self.attachment.report(&corrupt_header());
+        let copy = self.read_copy();
+        let restored = copy.as_deref().ok().and_then(intact_dictionary);
+        match restored.or_else(|| correct_one_bit(header.as_deref_mut().ok()?)) {
+            Some(dictionary) => Ok(dictionary.to_vec()),
+            None => header.and(Err(corrupt_header())),
+        }
+    }
+
+    fn read_copy(&self) -> io::Result<Vec<u8>> {
+        self.read_header(self.attachment.bytes().saturating_sub(self.header_bytes.into()))
+    }
+
+    fn read_header(&self, offset: u64) -> io::Result<Vec<u8>> {
+        let bytes = (self.header_bytes as usize).min(FIXED_HEADER_BYTES + dictionary::BYTES_MAX);
+        let mut header = vec![0; bytes];
+        self.attachment.read_at(&mut header, offset).map(|()| header)
+    }
+}
+
+fn intact_dictionary(header: &[u8]) -> Option<&[u8]> {
+    let (checksum, dictionary) = header.strip_prefix(PREFIX)?.split_first_chunk()?;
+    (crc32fast::hash(dictionary).to_le_bytes() == *checksum).then_some(dictionary)
+}
+
+/// Returns the dictionary of a header in which at most one bit is wrong.
+fn correct_one_bit(header: &mut [u8]) -> Option<&[u8]> {
+    const POLYNOMIAL: u32 = 0xedb8_8320;
+    let (checksum, dictionary) = header.get_mut(PREFIX.len()..)?.split_first_chunk_mut()?;
+    let difference = crc32fast::hash(dictionary) ^ u32::from_le_bytes(*checksum);
+    if difference.count_ones() > 1 {
+        // A CRC is linear. These are the changes that each bit causes, from the last bit backwards.
+        let next = |change: &u32| Some((change >> 1) ^ ((change & 1) * POLYNOMIAL));
+        let mut changes = std::iter::successors(Some(POLYNOMIAL), next).take(8 * dictionary.len());
+        let from_end = changes.position(|change| change == difference)?;
+        *dictionary.iter_mut().nth_back(from_end / 8)? ^= 0x80 >> (from_end % 8);
+    }
+    Some(dictionary)
+}
+
+fn corrupt_header() -> io::Error {
+    corrupt("the header of the file is corrupt")
 }
 
 fn corrupt(what: &'static str) -> io::Error {

@@ -16,8 +16,11 @@ const PENDING_FILES_MAX: u64 = 3;
 /// small store therefore has no value files.
 const SMALL_FILE_DIVISOR: u64 = 8;
 
-/// Values with their pieces.
-pub(super) type Batch = Vec<(Arc<StoredValue>, Arc<[u8]>)>;
+/// For a flush that must not use the space that is reserved for the next checkpoint.
+const WHOLE_RESERVE: u64 = u64::MAX;
+
+/// Values with their pieces. A value without a piece gets the place of the one before it.
+pub(super) type Batch = Vec<(Arc<StoredValue>, Option<Arc<[u8]>>)>;
 
 impl ValueFiles {
     pub(crate) fn pending_bytes(&self) -> u64 {
@@ -42,10 +45,11 @@ impl ValueFiles {
         self.pending_bytes_max.store(limit, Relaxed);
     }
 
-    /// Like [`flush`](Self::flush), unless a checkpoint has written the values meanwhile.
-    pub(crate) fn flush_in_background(&self) -> io::Result<()> {
+    /// Like [`flush_before`](Self::flush_before), unless a checkpoint has written the values
+    /// meanwhile.
+    pub(crate) fn flush_in_background(&self, checkpoint_bytes: u64) -> io::Result<()> {
         let _turn = locked(&self.flushing);
-        let flushed = if self.can_flush() { self.flush() } else { Ok(()) };
+        let flushed = if self.can_flush() { self.flush_before(checkpoint_bytes) } else { Ok(()) };
         flushed.map_err(|error| io::Error::other(format!("cannot write a value file: {error}")))
     }
 
@@ -69,15 +73,26 @@ impl ValueFiles {
     }
 
     /// Writes the values that a checkpoint should not contain. If that fails, it contains them.
-    pub(super) fn flush_for_checkpoint(&self) {
+    pub(super) fn flush_for_checkpoint(&self, checkpoint_bytes: u64) {
         let _turn = locked(&self.flushing);
         let file_bytes = self.options.file_bytes;
         // Commands add further values meanwhile.
         for _ in 0..=self.pending_bytes() / file_bytes {
-            if self.pending_bytes() <= file_bytes / SMALL_FILE_DIVISOR || self.flush().is_err() {
+            if self.pending_bytes() <= file_bytes / SMALL_FILE_DIVISOR
+                || self.flush_before(checkpoint_bytes).is_err()
+            {
                 break;
             }
         }
+    }
+
+    /// Writes all values that are pending now, and waits for the flushes of other threads.
+    pub(super) fn flush_all(&self, checkpoint_bytes: u64) -> io::Result<()> {
+        let _turn = locked(&self.flushing);
+        let _others = self.writing.write();
+        // The queue is written from its oldest value on.
+        (0..=self.pending_bytes() / self.options.file_bytes)
+            .try_for_each(|_| self.write_oldest(checkpoint_bytes))
     }
 
     /// Drops the entries of dead values. Neither a flush nor an eviction may ever reach them.
@@ -99,11 +114,23 @@ impl ValueFiles {
     /// # Errors
     /// The disk is full or has failed. The values are then still pending.
     pub fn flush(&self) -> io::Result<()> {
+        self.flush_before(WHOLE_RESERVE)
+    }
+
+    /// Like [`flush`](Self::flush). On a full disk it uses the reserve, apart from what the next
+    /// checkpoint needs without these values. The reserve would otherwise have to hold them twice,
+    /// in that checkpoint and in the one that replaces it.
+    pub(crate) fn flush_before(&self, checkpoint_bytes: u64) -> io::Result<()> {
+        let _shared = self.writing.read();
+        self.write_oldest(checkpoint_bytes)
+    }
+
+    fn write_oldest(&self, checkpoint_bytes: u64) -> io::Result<()> {
         let batch = self.take_batch();
         if batch.is_empty() {
             return Ok(());
         }
-        let written = encode(&batch).and_then(|content| self.write(&content, &batch));
+        let written = encode(&batch).and_then(|it| self.write(&it, &batch, checkpoint_bytes));
         let values = batch.into_iter().map(|(value, _)| Arc::downgrade(&value));
         match &written {
             Ok(bytes) => {
@@ -129,7 +156,7 @@ impl ValueFiles {
             match value.pending() {
                 Some(piece) => {
                     bytes += piece.len() as u64;
-                    batch.push((value, piece));
+                    batch.push((value, Some(piece)));
                 }
                 // The collection has moved it just after its repair.
                 None => self.cache_all([next].into_iter()),
@@ -139,8 +166,13 @@ impl ValueFiles {
     }
 
     /// Writes the file of a batch, and moves the values there. Returns the size of the file.
-    pub(super) fn write(&self, content: &Content, batch: &Batch) -> io::Result<u64> {
-        let attachment = self.attachments.add(&content.bytes)?;
+    pub(super) fn write(
+        &self,
+        content: &Content,
+        batch: &Batch,
+        checkpoint_bytes: u64,
+    ) -> io::Result<u64> {
+        let attachment = self.attachments.add_using_reserve(&content.bytes, checkpoint_bytes)?;
         let mut file = Arc::new(ValueFile::new(attachment, content.header_bytes));
         self.update_files(|files| {
             // Equal content is the same attachment, whose live bytes must be counted in one place.
@@ -152,8 +184,10 @@ impl ValueFiles {
             // A concurrent checkpoint must not treat the file as dead before its values arrive.
             file.live_bytes.fetch_add(1, Relaxed);
         });
-        for ((value, _), &(offset, bytes)) in batch.iter().zip(&content.places) {
-            value.move_to(Place { file: Arc::clone(&file), offset, bytes });
+        let groups = batch.chunk_by(|_, (_, piece)| piece.is_none());
+        for (values, &(offset, bytes)) in groups.zip(&content.places) {
+            let place = Place { file: Arc::clone(&file), offset, bytes };
+            values.iter().for_each(|(value, _)| value.move_to(place.clone()));
         }
         file.live_bytes.fetch_sub(1, Relaxed);
         Ok(content.bytes.len() as u64)
@@ -161,6 +195,6 @@ impl ValueFiles {
 }
 
 pub(super) fn encode(batch: &Batch) -> io::Result<Content> {
-    let values = batch.iter().map(|(value, piece)| piece.split_at(value.head().len()).1);
+    let values = batch.iter().filter_map(|(value, piece)| Some(value.value_in(piece.as_ref()?)));
     Content::of(&Vec::from_iter(values))
 }

@@ -18,7 +18,8 @@
 //!
 //! Reading order: `value` is one value, `file` the format, `flush` writes files, `cache` evicts,
 //! `collect` reclaims the space of dead values, and `checkpoint` encodes references to files.
-//! `scratch` serves the tools that have no data directory yet.
+//! `purge` finds the files that have deleted data, and `scratch` serves the tools that have no data
+//! directory yet.
 
 mod cache;
 mod checkpoint;
@@ -26,6 +27,7 @@ mod collect;
 mod dictionary;
 mod file;
 mod flush;
+mod purge;
 mod scratch;
 #[cfg(test)]
 pub(crate) mod tests;
@@ -34,7 +36,7 @@ mod value;
 use std::collections::{BTreeMap, VecDeque};
 use std::panic::{RefUnwindSafe, UnwindSafe};
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock, Weak};
 use std::{fmt, io};
 
 use raft::storage::{Attachment, AttachmentId, Attachments};
@@ -73,8 +75,10 @@ pub struct ValueFiles {
     cached: Mutex<VecDeque<Weak<StoredValue>>>,
     /// The files of the last checkpoint, and those that may have newer values.
     files: Mutex<Vec<Arc<ValueFile>>>,
-    /// The values whose last read has failed.
-    unreadable: Mutex<Vec<Weak<StoredValue>>>,
+    /// Held by every flush, so that a purge can wait for all of them.
+    writing: RwLock<()>,
+    /// The values whose last read has failed, by their heads.
+    unreadable: Mutex<BTreeMap<Box<[u8]>, Weak<StoredValue>>>,
     /// Commands wait for a flush while more than this is pending.
     pending_bytes_max: AtomicU64,
     counters: Counters,
@@ -104,7 +108,7 @@ pub struct ValueUsage {
     pub file_bytes: u64,
     /// The part of that size that belongs to dead values.
     pub garbage_bytes: u64,
-    /// The memory of the values that are in no file yet.
+    /// The size of the values that are in no file yet.
     pub pending_bytes: u64,
     /// The memory of the cache.
     pub cached_bytes: u64,
@@ -151,6 +155,7 @@ impl ValueFiles {
             flushing: Mutex::default(),
             cached: Mutex::default(),
             files: Mutex::default(),
+            writing: RwLock::default(),
             unreadable: Mutex::default(),
             pending_bytes_max: AtomicU64::default(),
             counters: Counters::default(),
@@ -213,10 +218,10 @@ impl ValueFiles {
 
     /// The values that need a repair.
     pub(crate) fn unreadable(&self) -> Vec<Arc<StoredValue>> {
-        let mut unreadable = locked(&self.unreadable);
-        let mut values = Vec::from_iter(unreadable.iter().filter_map(Weak::upgrade));
-        values.retain(|value| value.is_unreadable());
-        *unreadable = values.iter().map(Arc::downgrade).collect();
+        let mut values = Vec::new();
+        locked(&self.unreadable).retain(|_, value| {
+            value.upgrade().filter(|it| it.is_unreadable()).map(|it| values.push(it)).is_some()
+        });
         values
     }
 

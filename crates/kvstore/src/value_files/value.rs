@@ -1,5 +1,8 @@
 //! One stored value. All records of the same version share it, so it can move between memory and
 //! files without a change to the store, and it is dead when the last view drops it.
+//!
+//! A version that keeps the value of the previous one has only a head of its own. It shares
+//! everything else with the *origin* of the value.
 
 use std::panic::{RefUnwindSafe, UnwindSafe};
 use std::sync::atomic::Ordering::Relaxed;
@@ -10,14 +13,20 @@ use super::file::ValueFile;
 use super::{ValueFiles, locked};
 
 /// A value with its *head*: the bytes that precede it in its record, which stay in memory. A
-/// *piece* is the head followed by the value.
+/// *piece* is a head followed by the value.
 pub(crate) struct StoredValue {
     head: Box<[u8]>,
     length: u32,
     /// The CRC-32 of the value. It was computed when the command was applied.
     checksum: u32,
-    state: Mutex<State>,
+    source: Mutex<Source>,
     files: Arc<ValueFiles>,
+}
+
+enum Source {
+    Own(State),
+    /// The origin has a state of its own.
+    Origin(Arc<StoredValue>),
 }
 
 /// Invariant: there is a piece, a place, or both. The value is pending if it has no place.
@@ -25,9 +34,21 @@ pub(crate) struct StoredValue {
 struct State {
     piece: Option<Arc<[u8]>>,
     place: Option<Place>,
+    /// The number of versions of which this is the origin.
+    sharer_count: u32,
     /// It was read since the cache last examined or evicted it.
     was_read: bool,
-    is_unreadable: bool,
+    health: Health,
+}
+
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+enum Health {
+    #[default]
+    Intact,
+    /// The last read has failed.
+    Unreadable,
+    /// The repair has failed too.
+    Lost,
 }
 
 /// Where a value is in a file. It is compressed if `bytes` is less than its length.
@@ -61,8 +82,23 @@ impl StoredValue {
         head: Box<[u8]>,
         (length, checksum): (u32, u32),
     ) -> Arc<StoredValue> {
-        let (state, files) = (Mutex::default(), Arc::clone(files));
-        Arc::new(StoredValue { head, length, checksum, state, files })
+        let (source, files) = (Mutex::new(Source::Own(State::default())), Arc::clone(files));
+        Arc::new(StoredValue { head, length, checksum, source, files })
+    }
+
+    /// The same value with another head. It is neither read nor copied.
+    pub(crate) fn share(self: &Arc<Self>, head: Box<[u8]>) -> Arc<StoredValue> {
+        self.update(|state| state.sharer_count += 1);
+        let (source, files) = (Mutex::new(Source::Origin(self.origin())), Arc::clone(&self.files));
+        Arc::new(StoredValue { head, length: self.length, checksum: self.checksum, source, files })
+    }
+
+    /// Only an origin may be queued for a flush or an eviction, because it outlives its sharers.
+    fn origin(self: &Arc<Self>) -> Arc<StoredValue> {
+        match &*locked(&self.source) {
+            Source::Own(_) => Arc::clone(self),
+            Source::Origin(origin) => Arc::clone(origin),
+        }
     }
 
     #[inline]
@@ -81,30 +117,34 @@ impl StoredValue {
 
     /// Whether a read would not wait now.
     pub(crate) fn is_in_memory(&self) -> bool {
-        locked(&self.state).piece.is_some()
+        self.with_state(|state| state.piece.is_some())
     }
 
     /// The piece, if it is in memory. The cache then keeps it longer.
     pub(crate) fn cached(&self) -> Option<Arc<[u8]>> {
-        let mut state = locked(&self.state);
-        let piece = state.piece.clone()?;
-        state.was_read = true;
+        let piece = self.with_state(|state| {
+            state.was_read |= state.piece.is_some();
+            state.piece.clone()
+        })?;
         self.files.counters.cache_hits.fetch_add(1, Relaxed);
-        Some(piece)
+        Some(self.with_own_head(piece))
     }
 
     /// Returns the piece, and waits for the disk if necessary. It does not affect the cache.
     pub(crate) fn load(self: &Arc<Self>) -> io::Result<Arc<[u8]>> {
-        let (place, was_unreadable) = match &*locked(&self.state) {
-            State { piece: Some(piece), .. } => return Ok(Arc::clone(piece)),
-            State { place: Some(place), is_unreadable, .. } => (place.clone(), *is_unreadable),
-            State { .. } => return Err(io::Error::other("the value has no place")),
+        let found = self.with_state(|state| {
+            state.piece.clone().ok_or_else(|| (state.place.clone(), state.health))
+        });
+        let (place, health) = match found {
+            Ok(piece) => return Ok(self.with_own_head(piece)),
+            Err((Some(place), health)) => (place, health),
+            Err((None, _)) => return Err(io::Error::other("the value has no place")),
         };
         self.files.counters.file_reads.fetch_add(1, Relaxed);
         let (piece, read) = self.new_piece(|value| place.file.read(&place, value, self.checksum));
         match &read {
-            Ok(()) if was_unreadable => locked(&self.state).is_unreadable = false,
-            Ok(()) => {}
+            Ok(()) if health == Health::Intact => {}
+            Ok(()) => self.with_state(|state| state.health = Health::Intact),
             Err(_) => self.on_read_error(&place),
         }
         read.map(|()| piece)
@@ -112,19 +152,18 @@ impl StoredValue {
 
     /// Lets the disk start to read the value, so that the loads of several values overlap.
     pub(crate) fn read_ahead(&self) {
-        let place = match &*locked(&self.state) {
-            State { piece: None, place: Some(place), .. } => place.clone(),
-            State { .. } => return,
-        };
-        place.file.attachment().read_ahead(place.offset.into(), place.bytes.into());
+        let place = self.with_state(|it| it.place.as_ref().filter(|_| it.piece.is_none()).cloned());
+        if let Some(Place { file, offset, bytes }) = place {
+            file.attachment().read_ahead(offset.into(), bytes.into());
+        }
     }
 
     /// Like [`load`](Self::load). The cache admits a value at its second such read, so that values
     /// which are read only once displace none.
     pub(crate) fn load_and_cache(self: &Arc<Self>) -> io::Result<Arc<[u8]>> {
         let piece = self.load()?;
-        if std::mem::replace(&mut locked(&self.state).was_read, true) {
-            self.files.admit(self, &piece);
+        if self.with_state(|state| std::mem::replace(&mut state.was_read, true)) {
+            self.files.admit(&self.origin(), &piece);
         }
         Ok(piece)
     }
@@ -137,32 +176,50 @@ impl StoredValue {
         let (piece, ()) = self.new_piece(|place| place.copy_from_slice(value));
         self.update(|state| {
             state.set_place(None);
-            *state = State { piece: Some(piece), ..State::default() };
+            (state.piece, state.was_read, state.health) = (Some(piece), false, Health::Intact);
         });
-        locked(&self.files.incoming).push(Arc::downgrade(self));
+        let origin = Arc::downgrade(&self.origin());
+        locked(&self.files.incoming).push(origin);
         self.files.counters.repairs.fetch_add(1, Relaxed);
         true
     }
 
-    pub(super) fn is_unreadable(&self) -> bool {
-        locked(&self.state).is_unreadable
+    pub(crate) fn is_unreadable(&self) -> bool {
+        self.with_state(|state| state.health != Health::Intact)
+    }
+
+    /// Whether it is unreadable, and no other member has supplied it.
+    pub(crate) fn is_lost(&self) -> bool {
+        self.with_state(|state| state.health == Health::Lost)
+    }
+
+    pub(crate) fn on_repair_failed(&self) {
+        self.with_state(|state| {
+            if state.health == Health::Unreadable {
+                state.health = Health::Lost;
+            }
+        });
     }
 
     pub(super) fn place(&self) -> Option<Place> {
-        locked(&self.state).place.clone()
+        self.with_state(|state| state.place.clone())
     }
 
-    /// The piece, if it is in no file.
+    /// A piece with any head, if the value is in no file.
     pub(super) fn pending(&self) -> Option<Arc<[u8]>> {
-        let state = locked(&self.state);
-        state.piece.clone().filter(|_| state.place.is_none())
+        self.with_state(|state| state.piece.clone().filter(|_| state.place.is_none()))
+    }
+
+    /// The value in a piece with any head.
+    pub(super) fn value_in<'a>(&self, piece: &'a [u8]) -> &'a [u8] {
+        piece.split_at(piece.len() - self.length as usize).1
     }
 
     /// Records where a durable file has the value.
     pub(super) fn move_to(&self, place: Place) {
         self.update(|state| {
             state.set_place(Some(place));
-            state.is_unreadable = false;
+            state.health = Health::Intact;
         });
     }
 
@@ -186,17 +243,28 @@ impl StoredValue {
         })
     }
 
+    /// Each version that fails is listed, because other members may have only some of them.
     fn on_read_error(self: &Arc<Self>, place: &Place) {
         self.files.counters.read_errors.fetch_add(1, Relaxed);
-        let mut state = locked(&self.state);
-        let is_there = state.place.as_ref().is_some_and(|it| Arc::ptr_eq(&it.file, &place.file));
-        if is_there
-            && place.file.attachment().is_damaged()
-            && !std::mem::replace(&mut state.is_unreadable, true)
-        {
-            drop(state);
-            locked(&self.files.unreadable).push(Arc::downgrade(self));
+        let is_damaged = self.with_state(|state| {
+            let is_there =
+                state.place.as_ref().is_some_and(|it| Arc::ptr_eq(&it.file, &place.file));
+            let is_damaged = is_there && place.file.attachment().is_damaged();
+            if is_damaged && state.health == Health::Intact {
+                state.health = Health::Unreadable;
+            }
+            is_damaged
+        });
+        if is_damaged {
+            locked(&self.files.unreadable).insert(self.head.clone(), Arc::downgrade(self));
         }
+    }
+
+    fn with_own_head(&self, piece: Arc<[u8]>) -> Arc<[u8]> {
+        if piece.len() == self.head.len() + self.length as usize && piece.starts_with(&self.head) {
+            return piece;
+        }
+        self.new_piece(|value| value.copy_from_slice(self.value_in(&piece))).0
     }
 
     fn new_piece<T>(&self, fill: impl FnOnce(&mut [u8]) -> T) -> (Arc<[u8]>, T) {
@@ -210,11 +278,19 @@ impl StoredValue {
 
     /// Every change of the piece or the place goes through here, so that the counters are exact.
     fn update<T>(&self, change: impl FnOnce(&mut State) -> T) -> T {
-        let mut state = locked(&self.state);
-        state.count(&self.files, u64::wrapping_neg);
-        let result = change(&mut state);
-        state.count(&self.files, std::convert::identity);
-        result
+        self.with_state(|state| {
+            state.count(&self.files, u64::wrapping_neg);
+            let result = change(state);
+            state.count(&self.files, std::convert::identity);
+            result
+        })
+    }
+
+    fn with_state<T>(&self, access: impl FnOnce(&mut State) -> T) -> T {
+        match &mut *locked(&self.source) {
+            Source::Own(state) => access(state),
+            Source::Origin(origin) => origin.with_state(access),
+        }
     }
 }
 
@@ -222,11 +298,12 @@ impl State {
     /// Adds its memory to the counters, or subtracts it if `sign` negates.
     fn count(&self, files: &ValueFiles, sign: fn(u64) -> u64) {
         if let Some(piece) = &self.piece {
-            let counter = match self.place {
-                Some(_) => &files.counters.cached_bytes,
-                None => &files.counters.pending_bytes,
+            let (counter, copies) = match self.place {
+                Some(_) => (&files.counters.cached_bytes, 1),
+                // A checkpoint would contain a pending value once for each version.
+                None => (&files.counters.pending_bytes, 1 + u64::from(self.sharer_count)),
             };
-            counter.fetch_add(sign(piece.len() as u64), Relaxed);
+            counter.fetch_add(sign(copies * piece.len() as u64), Relaxed);
         }
     }
 
@@ -243,11 +320,18 @@ impl State {
 
 impl Drop for StoredValue {
     fn drop(&mut self) {
-        let mut state = locked(&self.state);
-        state.count(&self.files, u64::wrapping_neg);
-        state.set_place(None);
+        match &mut *locked(&self.source) {
+            Source::Own(state) => {
+                state.count(&self.files, u64::wrapping_neg);
+                state.set_place(None);
+            }
+            Source::Origin(origin) => origin.update(|state| state.sharer_count -= 1),
+        }
     }
 }
+
+// A large store has millions of them, so the second source must not take additional memory.
+const _: () = assert!(size_of::<Source>() == size_of::<State>());
 
 impl UnwindSafe for StoredValue {}
 impl RefUnwindSafe for StoredValue {}

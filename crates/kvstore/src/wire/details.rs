@@ -14,6 +14,9 @@ use crate::store::codec::{self, DecodeError};
 /// The most items in a list of a report.
 const ITEMS_MAX: usize = 256;
 
+/// A report has this much of a key.
+const KEY_BYTES_MAX: usize = 1024;
+
 /// Requests a [`DetailReport`]. A server responds with or without a leader.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Details {
@@ -66,6 +69,30 @@ pub struct DetailReport {
     /// The feature level at which it holds the cluster. A report may end before this field.
     #[serde(skip)]
     pub level_hold: Option<FeatureLevel>,
+    /// The number of stored values, current or historical, that it has failed to read and not yet
+    /// repaired. A report may end before this field.
+    #[serde(skip)]
+    pub damaged_values: u64,
+    /// Some of their keys, as far as the caller may read them. Long keys are cut off. A report may
+    /// end before this field.
+    #[serde(skip)]
+    pub damaged_keys: Vec<Bytes>,
+    /// The step of the purge that is in progress, if there is one. A report may end before this
+    /// field.
+    #[serde(skip)]
+    pub purge_step: Option<String>,
+    /// The size of the value files that this purge has yet to replace. A report may end before this
+    /// field.
+    #[serde(skip)]
+    pub purge_bytes_left: u64,
+}
+
+impl DetailReport {
+    /// Keeps the first damaged keys that the caller may read, as far as they fit in a frame.
+    pub(crate) fn retain_damaged_keys(&mut self, may_read: impl Fn(&Bytes) -> bool) {
+        let shown = self.damaged_keys.drain(..).filter(may_read).take(ITEMS_MAX);
+        self.damaged_keys = shown.map(|key| key.slice(..key.len().min(KEY_BYTES_MAX))).collect();
+    }
 }
 
 /// Why a server refuses writes. It is a name, so that clients can show reasons that are newer than
@@ -112,6 +139,10 @@ impl Message for DetailReport {
             append_optional(out, &self.last_term),
             append_optional(out, &self.build_commit),
             append_optional(out, &self.level_hold),
+            append_optional(out, &self.damaged_values),
+            append_optional(out, &self.damaged_keys),
+            append_optional(out, &self.purge_step),
+            append_optional(out, &self.purge_bytes_left),
         ];
         out.truncate(ends.into_iter().flatten().max().unwrap_or(required_end));
     }
@@ -126,6 +157,10 @@ impl Message for DetailReport {
             last_term: take_optional(&mut rest)?,
             build_commit: take_optional(&mut rest)?,
             level_hold: take_optional(&mut rest)?,
+            damaged_values: take_optional(&mut rest)?,
+            damaged_keys: take_optional::<KeyList>(&mut rest)?.0,
+            purge_step: take_optional(&mut rest)?,
+            purge_bytes_left: take_optional(&mut rest)?,
             ..report
         })
     }
@@ -152,3 +187,6 @@ fn take_optional<T: Default + DeserializeOwned>(rest: &mut &[u8]) -> Result<T, D
 
 #[derive(Default, Deserialize)]
 struct ServerIds(#[serde(deserialize_with = "codec::at_most::<ITEMS_MAX, _, _>")] Vec<String>);
+
+#[derive(Default, Deserialize)]
+struct KeyList(#[serde(deserialize_with = "codec::at_most::<ITEMS_MAX, _, _>")] Vec<Bytes>);

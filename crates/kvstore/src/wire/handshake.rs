@@ -5,7 +5,10 @@
 //! two builds that share no version can still tell each other so.
 
 use super::frame::{Kind, Message};
-use super::{PROTOCOL_VERSION_FORWARDING, PROTOCOL_VERSION_LARGE, PROTOCOL_VERSION_LEVELS};
+use super::{
+    PROTOCOL_VERSION_FORWARDING, PROTOCOL_VERSION_LARGE, PROTOCOL_VERSION_LEVELS,
+    PROTOCOL_VERSION_PURGE,
+};
 use crate::store::FeatureLevel;
 use crate::store::codec::{self, DecodeError};
 use bytes::{Buf, BufMut, Bytes, BytesMut};
@@ -169,8 +172,9 @@ pub fn level_of_version(version: u16) -> FeatureLevel {
         ..PROTOCOL_VERSION_LEVELS => FeatureLevel::BASE,
         PROTOCOL_VERSION_LEVELS => FeatureLevel::LEASES,
         PROTOCOL_VERSION_FORWARDING => FeatureLevel::ETCD,
+        PROTOCOL_VERSION_LARGE => FeatureLevel::LARGE,
         // A version that this build does not know has at least the level of the previous one.
-        PROTOCOL_VERSION_LARGE.. => FeatureLevel::LARGE,
+        PROTOCOL_VERSION_PURGE.. => FeatureLevel::PURGE,
     }
 }
 

@@ -67,7 +67,7 @@ pub use crate::compat::wire::save;
 /// The first version of the protocol that this build speaks.
 pub const PROTOCOL_VERSION_MIN: u16 = 3;
 /// The latest version of the protocol that this build speaks.
-pub const PROTOCOL_VERSION_MAX: u16 = 6;
+pub const PROTOCOL_VERSION_MAX: u16 = 7;
 /// The first version that has feature levels, and the messages of [`query`].
 pub const PROTOCOL_VERSION_LEVELS: u16 = 4;
 /// The first version in which servers forward requests to the leader.
@@ -84,3 +84,5 @@ pub const PROTOCOL_VERSION_READ_TXN: u16 = 5;
 pub const PROTOCOL_VERSION_AUTH: u16 = 5;
 /// The first version that has long keys and large responses.
 pub const PROTOCOL_VERSION_LARGE: u16 = 6;
+/// The first version that has feature level 5.
+pub const PROTOCOL_VERSION_PURGE: u16 = 7;

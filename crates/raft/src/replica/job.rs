@@ -31,6 +31,8 @@ pub(super) enum JobKind<M: StateMachine> {
     Prune { needed: Vec<SnapshotId>, reserve_bytes: u64 },
     /// Removes the snapshots that are older than the newest of these, and not among them.
     RemoveUnneeded(Vec<SnapshotId>),
+    /// The same as the last step of a purge.
+    FinishPurge(Vec<SnapshotId>),
     /// Removes a received snapshot that came too late.
     Discard(SnapshotId),
     /// Reads a snapshot again that a follower reported as damaged.
@@ -79,6 +81,7 @@ pub(super) enum JobResult<M: StateMachine> {
     CommandRun(Box<dyn SlowCommand<M>>),
     Discarded,
     Pruned(io::Result<()>),
+    Purged(io::Result<()>),
     /// Nobody waits for it.
     Tidied,
 }
@@ -106,6 +109,7 @@ impl<M: StateMachine> Job<M> {
                 let _ = store.prune(&needed);
                 JobResult::Tidied
             }
+            JobKind::FinishPurge(needed) => JobResult::Purged(store.prune(&needed).map(drop)),
             JobKind::Discard(snapshot) => {
                 let _ = store.discard_received(snapshot);
                 JobResult::Discarded

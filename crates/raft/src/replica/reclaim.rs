@@ -44,6 +44,11 @@ impl Reclaim {
     pub(super) fn on_written(&mut self) {
         self.requests.is_open = false;
     }
+
+    /// Lets the next wanted snapshot be written without a pause.
+    pub(super) fn end_backoff(&mut self) {
+        self.requests.backoff_checks = 0;
+    }
 }
 
 /// Paces the snapshots that the state machine [wants](StateMachine::wants_snapshot).
@@ -166,6 +171,7 @@ impl<M: StateMachine> Replica<M> {
         }
         reclaim.check_in_ticks = reclaim.shrinkage.options.interval_ticks;
         self.snapshot_if_shrunk();
+        self.continue_purge();
         self.snapshot_if_wanted();
         self.release_log();
         self.remove_unneeded_snapshots();
@@ -184,11 +190,13 @@ impl<M: StateMachine> Replica<M> {
     }
 
     fn snapshot_if_wanted(&mut self) {
+        let is_for_purge = self.purge_needs_snapshot();
         let Some((machine, reclaim)) = self.machine.as_ref().zip(self.snapshots.reclaim.as_mut())
         else {
             return;
         };
-        if reclaim.requests.is_snapshot_due(machine.wants_snapshot(), machine.attached_bytes()) {
+        let is_wanted = is_for_purge || machine.wants_snapshot();
+        if reclaim.requests.is_snapshot_due(is_wanted, machine.attached_bytes()) {
             self.node.want_snapshot_even_if_unchanged();
         }
     }

@@ -6,6 +6,7 @@ use std::io;
 use std::time::Duration;
 
 use super::job::{Job, JobDone, JobKind, JobResult};
+use super::purge::Purge;
 use super::reclaim::Reclaim;
 use super::snapshot_event::SnapshotEvent;
 use super::snapshot_transfer::{
@@ -45,6 +46,7 @@ pub(super) struct Snapshots<M: StateMachine> {
     pub(super) space: SpaceMonitor,
     /// `None` unless the owner has enabled it.
     pub(super) reclaim: Option<Reclaim>,
+    pub(super) purge: Purge,
     /// The ticks until the state machine may start background work; `None` while that runs.
     background_in_ticks: Option<u32>,
 }
@@ -69,6 +71,7 @@ impl<M: StateMachine> Snapshots<M> {
             events: Vec::new(),
             space: SpaceMonitor::default(),
             reclaim: None,
+            purge: Purge::default(),
             background_in_ticks: Some(0),
         }
     }
@@ -86,10 +89,6 @@ impl<M: StateMachine> Snapshots<M> {
         let kind = self.jobs.pop_front()?;
         self.discarding += u32::from(matches!(kind, JobKind::Discard(_)));
         Some(Job { store: self.store.clone(), kind })
-    }
-
-    pub(super) fn is_short_of_space(&self) -> bool {
-        self.space.is_short()
     }
 
     /// Has a snapshot read again. To do so takes long, and is done once however many say that it
@@ -317,6 +316,7 @@ impl<M: StateMachine> Replica<M> {
             JobResult::Restored(snapshot, result) => self.on_restored(snapshot, result, took),
             JobResult::CommandRun(command) => self.unapplied.on_slow_command_done(command),
             JobResult::Pruned(held) => self.snapshots.space.on_pruned(&held),
+            JobResult::Purged(result) => self.snapshots.purge.on_removed(&result),
             JobResult::Discarded => self.snapshots.discarding -= 1,
             JobResult::Tidied => {}
         }
@@ -332,6 +332,8 @@ impl<M: StateMachine> Replica<M> {
     fn on_written(&mut self, result: Result<SnapshotId, SnapshotError>, took: Duration) {
         match result {
             Ok(snapshot) => {
+                self.snapshots.space.on_written(self.node.status().snapshot_bytes);
+                self.snapshots.purge.on_written();
                 self.node.on_snapshot_written(snapshot);
                 self.snapshots.reclaim.iter_mut().for_each(Reclaim::on_written);
                 let log_from = self.node.status().compacted.next();
@@ -342,6 +344,7 @@ impl<M: StateMachine> Replica<M> {
             }
             Err(error) => {
                 self.snapshots.space.on_not_written();
+                self.snapshots.purge.on_not_written();
                 self.node.on_snapshot_failed();
                 let reason = error.to_string();
                 self.snapshots.events.push(SnapshotEvent::NotWritten { reason });
@@ -429,6 +432,7 @@ impl<M: StateMachine> Replica<M> {
             self.snapshots.jobs.push_back(JobKind::Drop(old));
         }
         self.node.on_snapshot_installed();
+        self.snapshots.purge.on_installed();
         // Whether they are part of the snapshot cannot be told from outside, nor what they
         // answered.
         let index = snapshot.position.index;

@@ -2,12 +2,17 @@
 //! a snapshot allows old segments of the log to be removed. So the space for the next one is
 //! allocated before it is needed, and where the log finds no space for its next segment a snapshot
 //! is written at once.
+//!
+//! A state machine with attachments writes what a command contains a second time, and the log can
+//! be compacted only afterwards. An entry is therefore accepted only if that copy fits too, and the
+//! log gets no further segment from the space that is promised in this way.
 
+use std::collections::VecDeque;
 use std::io;
 
 use super::Replica;
 use super::job::JobKind;
-use crate::node::{Entry, EntryKind, Index, Message};
+use crate::node::{Append, DeleteReserve, Entry, EntryKind, Index, Message};
 use crate::state_machine::StateMachine;
 
 /// What a disk has no space for.
@@ -63,6 +68,13 @@ pub(super) struct SpaceMonitor {
     /// copy of the directory it may take no space.
     was_reserved: bool,
     early: EarlySnapshots,
+    /// The disk could fill before the next look, so each turn looks at it.
+    is_scarce: bool,
+    /// The size of the snapshot that the newest one has replaced, until it is removed.
+    replaced_bytes: u64,
+    /// The last index and the size of each append that is not applied completely, and their sum.
+    unapplied: VecDeque<(Index, u64)>,
+    unapplied_bytes: u64,
 }
 
 /// When to write a snapshot although the log has not grown by enough for one: it allows segments to
@@ -78,20 +90,56 @@ struct EarlySnapshots {
 /// Between two looks at the disk.
 const LOOK_EVERY_TICKS: u32 = 10;
 
+/// The log cannot fill this many segments between two looks at the disk.
+const SCARCE_SEGMENTS: u64 = 16;
+
 /// Looks between two attempts: at first, and at most. With ordinary heartbeats, a second and a
 /// minute.
 const PAUSE_LOOKS: std::ops::RangeInclusive<u32> = 10..=640;
 
 impl SpaceMonitor {
     /// Whether the next snapshot may not fit.
-    pub(super) fn is_short(&self) -> bool {
+    fn is_short(&self) -> bool {
         let lacking = self.seen.and_then(|seen| seen.shortage);
         matches!(lacking, Some(SpaceShortage::Snapshot { .. }))
     }
 
+    /// Whether the next segment and the next snapshots fit.
+    pub(super) fn has_space(&self) -> bool {
+        self.seen.is_some_and(|seen| seen.shortage.is_none())
+    }
+
+    /// Counts entries until they are applied.
+    pub(super) fn on_append(&mut self, append: &Append) {
+        let kept = append.reset.map(|_| Index(0)).or(append.truncate_after);
+        while let Some((_, bytes)) =
+            self.unapplied.pop_back_if(|(last, _)| kept.is_some_and(|kept| *last > kept))
+        {
+            self.unapplied_bytes -= bytes;
+        }
+        if let Some(last) = append.entries.last() {
+            let bytes = append.entries.bytes();
+            self.unapplied.push_back((last.index, bytes));
+            self.unapplied_bytes += bytes;
+        }
+    }
+
+    /// The size of the entries after `applied`, or a little more.
+    fn bytes_after(&mut self, applied: Index) -> u64 {
+        while let Some((_, bytes)) = self.unapplied.pop_front_if(|(last, _)| *last <= applied) {
+            self.unapplied_bytes -= bytes;
+        }
+        self.unapplied_bytes
+    }
+
+    /// A new snapshot has replaced one of this size.
+    pub(super) fn on_written(&mut self, replaced_bytes: u64) {
+        self.replaced_bytes = replaced_bytes;
+    }
+
     /// The snapshots before the newest one are gone.
     pub(super) fn on_pruned(&mut self, reserved: &io::Result<()>) {
-        self.is_unsettled = false;
+        (self.is_unsettled, self.replaced_bytes) = (false, 0);
         self.was_reserved |= reserved.is_ok();
     }
 
@@ -141,6 +189,50 @@ impl<M: StateMachine> Replica<M> {
         state.map_or(logged, |bytes| self.snapshots.store.file_bytes_max(bytes))
     }
 
+    pub(super) fn working_bytes(&self) -> u64 {
+        self.machine.as_ref().map_or(0, M::working_bytes)
+    }
+
+    /// The space that the next snapshot and its attachments may need for all entries in the log.
+    fn promised_bytes(&mut self) -> u64 {
+        let applied = self.machine.as_ref().map_or(self.node.applied(), M::applied);
+        let unapplied = self.snapshots.space.bytes_after(applied);
+        let attached = if self.working_bytes() > 0 { unapplied } else { 0 };
+        self.next_snapshot_bytes().saturating_add(attached)
+    }
+
+    /// The space beyond that, if it is scarce and the state machine has attachments.
+    fn unpromised_bytes(&mut self) -> Option<u64> {
+        if !self.snapshots.space.is_scarce || self.working_bytes() == 0 {
+            return None;
+        }
+        let (store, space) = (&self.snapshots.store, &self.snapshots.space);
+        let all = store.free_bytes().saturating_add(store.reserved_bytes() + space.replaced_bytes);
+        Some(all.saturating_sub(self.promised_bytes()))
+    }
+
+    /// Tells the node what the disk can take. Where the next snapshot may not fit, a leader accepts
+    /// only commands that make the state smaller: without a snapshot the log could never be
+    /// shortened.
+    pub(super) fn update_free_bytes(&mut self) {
+        let (unpromised, segment) = (self.unpromised_bytes(), self.log.segment_bytes());
+        self.log.may_grow = unpromised.is_none_or(|bytes| bytes >= segment);
+        let (room, kept) = self.on_disk(|log| (log.free_bytes(), log.kept()));
+        let mut reserve = kept.unwrap_or(DeleteReserve { as_leader: 0, as_follower: 0 });
+        if let Some(bytes) = unpromised {
+            // A leader stops earlier, so that its entries fit on disks that are a little fuller.
+            let as_leader = bytes.saturating_sub(self.next_snapshot_bytes().min(segment / 2));
+            reserve.as_leader = reserve.as_leader.max(room.saturating_sub(as_leader));
+            reserve.as_follower = reserve.as_follower.max(room.saturating_sub(bytes));
+        }
+        let is_short = self.snapshots.space.is_short();
+        if is_short {
+            reserve.as_leader = room;
+        }
+        let is_nearly_full = kept.is_some() || is_short || reserve.as_leader > 0;
+        self.node.set_free_bytes_with_reserve(room, is_nearly_full.then_some(reserve));
+    }
+
     /// Looks at the disk now and then.
     pub(super) fn monitor_space(&mut self) {
         let space = &mut self.snapshots.space;
@@ -153,7 +245,11 @@ impl<M: StateMachine> Replica<M> {
         let (free, reserved) =
             (self.snapshots.store.free_bytes(), self.snapshots.store.reserved_bytes());
         let seen = self.find_shortage(needed, free, reserved);
+        let (promised, least) =
+            (self.promised_bytes(), needed.saturating_sub(self.working_bytes()));
+        let all = free.saturating_add(reserved);
         let space = &mut self.snapshots.space;
+        space.is_scarce = all.saturating_sub(promised) / SCARCE_SEGMENTS < self.log.segment_bytes();
         // Until old snapshots are removed, a lack of space may be over in a moment.
         let was_enough = space.seen.is_none_or(|seen| seen.shortage.is_none());
         let is_passing = space.is_unsettled && was_enough && seen.shortage.is_some();
@@ -166,13 +262,12 @@ impl<M: StateMachine> Replica<M> {
         let knows = self.knows_state_bytes();
         if !self.node.is_nearly_full() && (knows || !is_short) {
             self.snapshots.space.early = EarlySnapshots::default();
-        } else if (!knows || free.saturating_add(reserved) >= needed)
-            && self.snapshots.space.early.is_due(self.node.applied())
+        } else if (!knows || all >= least) && self.snapshots.space.early.is_due(self.node.applied())
         {
             self.node.want_snapshot();
         }
         if !self.snapshots.space.is_unsettled {
-            self.reserve_space(needed, free, reserved);
+            self.reserve_space(promised.min(all).max(least), free, reserved);
         }
     }
 
@@ -180,8 +275,9 @@ impl<M: StateMachine> Replica<M> {
     /// after it beside that: where only the next one does, not even deletes help any more.
     fn find_shortage(&self, needed: u64, free: u64, reserved: u64) -> DiskSpace {
         let newest = self.node.status().snapshot_bytes;
+        let once = self.working_bytes() + self.machine.as_ref().map_or(0, M::unattached_bytes);
         let snapshots = match self.knows_state_bytes() {
-            true => needed.max(needed.saturating_mul(2).saturating_sub(newest)),
+            true => needed.saturating_add(needed.saturating_sub(once + newest)),
             false => needed,
         };
         let (all, segment) = (free.saturating_add(reserved), self.log.segment_bytes());

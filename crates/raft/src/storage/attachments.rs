@@ -3,7 +3,7 @@
 //!
 //! ```text
 //! {hash}.data       an attachment, next to the snapshots; the name is the hash of its content
-//! {hash}.damaged    one that was set aside, so that the next start treats it as missing
+//! {hash}.damaged    one that was set aside, so that the next start rejects its snapshots
 //! {number}.writing  one that is being written or removed
 //! ```
 //!
@@ -15,8 +15,8 @@ use std::io::{self, Read, Write};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
-use wal::Disk;
-use wal::disk::{is_exhaustion, read_exact_at, uninterrupted, write_all_at};
+use wal::disk::{is_exhaustion, is_no_space, read_exact_at, uninterrupted, write_all_at};
+use wal::{Disk, File};
 
 use super::reserved_space::{ReservedSpace, file_bytes_max};
 use super::snapshot_file::{StopFlag, to_size};
@@ -27,6 +27,9 @@ const SET_ASIDE_EXTENSION: &str = ".damaged";
 
 /// An attachment is verified in reads of this size.
 const READ_BYTES: u64 = 512 << 10;
+
+/// If more attachments are missing, and they are the majority, a snapshot is the faster repair.
+const MISSING_MAX: usize = 8;
 
 /// What the state machine needs in order to use attachments, such as the size of its cache.
 pub type AttachmentSettings = Arc<dyn Any + Send + Sync>;
@@ -52,6 +55,9 @@ struct Directory {
     /// A file may have become unused since the last removal.
     may_have_unused: AtomicBool,
     temporary_count: AtomicU64,
+    is_purge_requested: AtomicBool,
+    /// The size of the stale attachments that are in use.
+    stale_bytes: AtomicU64,
 }
 
 /// What a running server has, and a program that only reads attachments does not.
@@ -72,6 +78,8 @@ struct Handle {
     id: AttachmentId,
     name: String,
     is_damaged: AtomicBool,
+    /// It may have data that a purge must remove.
+    is_stale: AtomicBool,
     directory: Arc<Directory>,
 }
 
@@ -124,6 +132,8 @@ impl Attachments {
             // A crash may have left files that no snapshot lists.
             may_have_unused: AtomicBool::new(true),
             temporary_count: AtomicU64::new(0),
+            is_purge_requested: AtomicBool::new(false),
+            stale_bytes: AtomicU64::new(0),
         }))
     }
 
@@ -157,17 +167,59 @@ impl Attachments {
         available.saturating_sub(file_bytes_max(options, state_bytes))
     }
 
-    /// Gives up to `bytes` of the space that is reserved for the next snapshot, but keeps enough
-    /// for a state of `state_bytes`. A state machine that counts this space in
-    /// [`state_bytes_max`](crate::StateMachine::state_bytes_max) can then rewrite an attachment on
-    /// a full disk.
+    /// Like [`add`](Self::add). On a full disk it uses the space that is reserved for the next
+    /// snapshot, but leaves enough for a state of `state_bytes`. The state machine must count the
+    /// difference in [`state_bytes_max`](crate::StateMachine::state_bytes_max).
     ///
     /// # Errors
-    /// The disk failed.
-    pub fn release_reserved(&self, bytes: u64, state_bytes: u64) -> io::Result<()> {
+    /// As for `add`.
+    pub fn add_using_reserve(&self, content: &[u8], state_bytes: u64) -> io::Result<Attachment> {
+        match self.add(content) {
+            Err(error) if is_no_space(&error) => {}
+            added => return added,
+        }
         let Writing { options, reserved, .. } = self.0.writing()?;
+        // The lock keeps the released space from being reserved again.
+        let turn = reserved.lock();
         let spare = reserved.bytes().saturating_sub(file_bytes_max(options, state_bytes));
-        reserved.shrink(self.0.disk.as_ref(), bytes.min(spare))
+        let bytes = content.len() as u64;
+        if spare == 0 || self.free_bytes().saturating_add(spare) < bytes {
+            return Err(io::ErrorKind::StorageFull.into());
+        }
+        // The file system needs some space for the file itself.
+        reserved.shrink(&turn, self.0.disk.as_ref(), spare.min(bytes + bytes / 8))?;
+        self.add(content)
+    }
+
+    /// Has the next snapshot begin a purge.
+    pub fn request_purge(&self) {
+        self.0.is_purge_requested.store(true, Relaxed);
+    }
+
+    /// Whether a purge has begun since the last call. The state machine must then
+    /// [mark](Self::mark_all_stale) its attachments, and replace them in the following snapshots.
+    #[must_use]
+    pub fn take_purge_request(&self) -> bool {
+        self.0.is_purge_requested.swap(false, Relaxed)
+    }
+
+    /// Lets the purge wait until all attachments that are now in use are dropped or exempt.
+    pub fn mark_all_stale(&self) {
+        for handle in self.0.lock().values().filter_map(Weak::upgrade) {
+            // It is counted first, so that the sum is never too small.
+            self.0.stale_bytes.fetch_add(handle.id.bytes, Relaxed);
+            if handle.is_stale.swap(true, Relaxed) {
+                self.0.stale_bytes.fetch_sub(handle.id.bytes, Relaxed);
+            }
+        }
+    }
+
+    pub(crate) fn is_purge_requested(&self) -> bool {
+        self.0.is_purge_requested.load(Relaxed)
+    }
+
+    pub(crate) fn stale_bytes(&self) -> u64 {
+        self.0.stale_bytes.load(Relaxed)
     }
 
     /// Writes an attachment. It is durable, and was read back from the medium, when this returns.
@@ -215,33 +267,45 @@ impl Attachments {
         let attachment = self.handle(&mut handles, id);
         self.0.disk.rename(temporary, &attachment.0.name)?;
         attachment.0.is_damaged.store(false, Relaxed);
+        attachment.exempt_from_purge();
         drop(handles);
         uninterrupted(|| self.0.disk.sync())?;
         Ok(attachment)
     }
 
-    /// Opens the attachments of a snapshot. It checks that they exist, and does not read them.
+    /// Opens the attachments of a snapshot without reading them. A missing one counts as damaged,
+    /// so that the state machine repairs it like any other.
     pub(super) fn open(&self, listed: &[AttachmentId]) -> io::Result<Vec<Attachment>> {
         let mut handles = self.0.lock();
+        if self.0.writing.is_some() {
+            for id in self.check_usable(listed)? {
+                self.0.writing()?;
+                self.0.disk.rename(&id.name(SET_ASIDE_EXTENSION), &id.name(EXTENSION))?;
+                uninterrupted(|| self.0.disk.sync())?;
+            }
+        }
         let names = BTreeSet::from_iter(self.0.disk.list()?);
         let open = |id: &AttachmentId| {
             let attachment = self.handle(&mut handles, *id);
-            let (name, set_aside) = (&attachment.0.name, id.name(SET_ASIDE_EXTENSION));
-            if names.contains(name) {
-                return Ok(attachment);
-            }
-            if !names.contains(&set_aside) {
-                let what = format!("its file {} is missing", self.0.disk.path(name));
-                return Err(io::Error::new(io::ErrorKind::InvalidData, what));
-            }
-            // The errors for which it was set aside may have been temporary.
-            self.0.verify(&set_aside, *id)?;
-            self.0.writing()?;
-            self.0.disk.rename(&set_aside, name)?;
-            uninterrupted(|| self.0.disk.sync())?;
-            Ok(attachment)
+            attachment.0.is_damaged.fetch_or(!names.contains(&attachment.0.name), Relaxed);
+            attachment
         };
-        listed.iter().map(open).collect()
+        Ok(listed.iter().map(open).collect())
+    }
+
+    /// Checks that a server may start with these attachments. Returns those that were set aside and
+    /// are intact, because the errors were temporary.
+    pub(super) fn check_usable(&self, listed: &[AttachmentId]) -> io::Result<Vec<AttachmentId>> {
+        let names = BTreeSet::from_iter(self.0.disk.list()?);
+        let absent = listed.iter().filter(|id| !names.contains(&id.name(EXTENSION)));
+        let (set_aside, missing): (Vec<AttachmentId>, Vec<_>) =
+            absent.partition(|id| names.contains(&id.name(SET_ASIDE_EXTENSION)));
+        if missing.len() > MISSING_MAX.max(listed.len() / 2) {
+            let what = format!("{} of its {} files are missing", missing.len(), listed.len());
+            return Err(io::Error::new(io::ErrorKind::InvalidData, what));
+        }
+        set_aside.iter().try_for_each(|id| self.0.verify(&id.name(SET_ASIDE_EXTENSION), *id))?;
+        Ok(set_aside)
     }
 
     /// Reads all of an attachment, and marks it if it is damaged.
@@ -322,8 +386,8 @@ impl Attachments {
         if let Some(handle) = handles.get(&name).and_then(Weak::upgrade) {
             return Attachment(handle);
         }
-        let (is_damaged, directory) = (AtomicBool::new(false), Arc::clone(&self.0));
-        let handle = Arc::new(Handle { id, name: name.clone(), is_damaged, directory });
+        let ((is_damaged, is_stale), directory) = (Default::default(), Arc::clone(&self.0));
+        let handle = Arc::new(Handle { id, name: name.clone(), is_damaged, is_stale, directory });
         handles.insert(name, Arc::downgrade(&handle));
         Attachment(handle)
     }
@@ -343,6 +407,20 @@ impl Directory {
         format!("{}.writing", self.temporary_count.fetch_add(1, Relaxed))
     }
 
+    /// A program that only reads also uses what is intact in a file that was set aside.
+    fn open(&self, name: &str) -> io::Result<Box<dyn File>> {
+        let opened = self.disk.open(name).or_else(|error| match error.kind() {
+            io::ErrorKind::NotFound if self.writing.is_none() => {
+                self.disk.open(&name.replace(EXTENSION, SET_ASIDE_EXTENSION))
+            }
+            _ => Err(error),
+        });
+        opened.map_err(|error| match error.kind() {
+            io::ErrorKind::NotFound => io::Error::new(error.kind(), "the file is missing"),
+            _ => error,
+        })
+    }
+
     /// Checks that a file has this content.
     fn verify(&self, name: &str, id: AttachmentId) -> io::Result<()> {
         let (mut hasher, mut hash) = (blake3::Hasher::new(), [0; 16]);
@@ -353,7 +431,7 @@ impl Directory {
 
     /// Reads a whole file in pieces, from the medium and not from the page cache.
     fn read_from_medium(&self, name: &str, mut take: impl FnMut(&[u8])) -> io::Result<()> {
-        let file = self.disk.open(name)?;
+        let file = self.open(name)?;
         // Nothing is lost if the cache stays.
         let _ = file.drop_cache();
         let (bytes, mut buffer) = (file.len()?, Vec::new());
@@ -399,7 +477,7 @@ impl Attachment {
     /// # Errors
     /// The file cannot be read.
     pub fn read_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<()> {
-        read_exact_at(self.0.directory.disk.open(&self.0.name)?.as_ref(), buffer, offset)
+        read_exact_at(self.0.directory.open(&self.0.name)?.as_ref(), buffer, offset)
     }
 
     /// Announces a [read](Self::read_at), without waiting for it.
@@ -426,21 +504,47 @@ impl Attachment {
         self.0.is_damaged.load(Relaxed)
     }
 
-    /// Renames a damaged file whose content cannot be replaced. Unless it is intact at the next
-    /// start, that start rejects the snapshots that list it, and requests one from the leader.
+    /// Whether a purge waits for the state machine to replace it.
+    #[must_use]
+    pub fn is_stale(&self) -> bool {
+        self.0.is_stale.load(Relaxed)
+    }
+
+    /// Records that it has nothing but data of the current state.
+    pub fn exempt_from_purge(&self) {
+        self.0.clear_stale();
+    }
+
+    /// Marks a damaged or missing file whose content cannot be replaced. Unless it is intact at the
+    /// next start, that start rejects the snapshots that list it, and requests one from the leader.
     ///
     /// # Errors
     /// The disk failed.
     pub fn set_aside(&self) -> io::Result<()> {
         let Handle { id, name, directory, .. } = &*self.0;
         directory.writing()?;
-        directory.disk.rename(name, &id.name(SET_ASIDE_EXTENSION))?;
+        let set_aside = id.name(SET_ASIDE_EXTENSION);
+        match directory.disk.rename(name, &set_aside) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => {
+                drop(directory.disk.create(&set_aside)?);
+            }
+            renamed => renamed?,
+        }
         uninterrupted(|| directory.disk.sync())
+    }
+}
+
+impl Handle {
+    fn clear_stale(&self) {
+        if self.is_stale.swap(false, Relaxed) {
+            self.directory.stale_bytes.fetch_sub(self.id.bytes, Relaxed);
+        }
     }
 }
 
 impl Drop for Handle {
     fn drop(&mut self) {
+        self.clear_stale();
         self.directory.may_have_unused.store(true, Relaxed);
     }
 }

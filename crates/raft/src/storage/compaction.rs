@@ -74,6 +74,19 @@ impl LogStore {
         }
     }
 
+    /// Continues the log in a new segment after the next [`complete`](Self::complete), and returns
+    /// its number. Returns `None` if there is none yet.
+    pub(crate) fn seal_segment(&mut self) -> Option<u64> {
+        let next = self.wal.seal_segment()?;
+        self.compacted = true;
+        Some(next)
+    }
+
+    /// Whether the files of all segments before this one have been removed.
+    pub(crate) fn has_removed_before(&self, segment: u64) -> bool {
+        self.wal.has_removed_before(segment)
+    }
+
     /// Whether the log can be emptied now: that takes a fresh segment.
     pub(crate) fn can_reset(&self) -> bool {
         self.wal.has_fresh_segment()

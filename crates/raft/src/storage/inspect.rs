@@ -4,6 +4,7 @@
 use std::io;
 use std::sync::Arc;
 
+use wal::disk::is_exhaustion;
 use wal::{Disk, Lock};
 
 use super::atomic_file::lock_data_dir;
@@ -39,6 +40,44 @@ pub struct DataDirReport {
     /// The directory of the snapshots, if there is one.
     snapshots: Option<Arc<dyn Disk>>,
     lock: Arc<Lock>,
+}
+
+/// The state of the snapshots of a directory.
+#[doc(hidden)]
+#[derive(Clone, Debug, Default)]
+#[non_exhaustive]
+pub struct SnapshotHealth {
+    /// The path and the last entry of the newest snapshot whose own file can be read.
+    pub usable: Option<(String, Index)>,
+    /// The number of its attachments.
+    pub attachments: u64,
+    /// The files that are damaged or missing.
+    pub damaged: Vec<DamagedFile>,
+}
+
+/// A file among the snapshots that is damaged or missing.
+#[doc(hidden)]
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct DamagedFile {
+    /// Its path.
+    pub path: String,
+    /// What is wrong with it.
+    pub what: String,
+    /// What it is.
+    pub role: FileRole,
+}
+
+/// What a damaged file is.
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum FileRole {
+    /// A snapshot that cannot be used.
+    Snapshot,
+    /// A snapshot that its parity can restore.
+    Mendable,
+    /// An attachment of the usable snapshot.
+    Attachment,
 }
 
 impl DataDirReport {
@@ -120,6 +159,47 @@ impl DataDirReport {
             }
         }
         Ok(None)
+    }
+
+    /// Reads the snapshots up to the one that a start would use, and the attachments of that one.
+    ///
+    /// # Errors
+    /// The disk failed, or a newer program wrote a snapshot.
+    #[doc(hidden)]
+    pub fn verify_snapshots(&self) -> Result<SnapshotHealth, DataDirError> {
+        let mut health = SnapshotHealth::default();
+        let Some(disk) = &self.snapshots else { return Ok(health) };
+        let io = |source| DataDirError::Io { path: disk.path(""), source };
+        let lock = Arc::clone(&self.lock);
+        let snapshots = SnapshotStore::new(Arc::clone(disk), lock, SnapshotOptions::default());
+        for stored in snapshots.list().map_err(io)?.into_iter().rev() {
+            let path = disk.path(&stored.name());
+            match snapshots.verify(stored) {
+                Ok(_) => {}
+                Err(SnapshotError::Damaged { path, what }) if snapshots.can_mend(stored) => {
+                    health.damaged.push(DamagedFile { path, what, role: FileRole::Mendable });
+                }
+                Err(SnapshotError::Damaged { path, what }) => {
+                    health.damaged.push(DamagedFile { path, what, role: FileRole::Snapshot });
+                    continue;
+                }
+                Err(error) => return Err(DataDirError::Snapshot(error)),
+            }
+            let listed = snapshots.attachments_of(stored).map_err(io)?;
+            for attachment in snapshots.attachments().open(&listed).map_err(io)? {
+                let Err(error) = attachment.verify() else { continue };
+                if is_exhaustion(&error) {
+                    return Err(io(error));
+                }
+                let (path, role) = (attachment.path(), FileRole::Attachment);
+                let what = error.to_string().replace(&format!("{path}: "), "");
+                health.damaged.push(DamagedFile { path, what, role });
+            }
+            health.usable = Some((path, stored.position.index));
+            health.attachments = listed.len() as u64;
+            break;
+        }
+        Ok(health)
     }
 
     /// Notes that history is lost, and goes on; any other error ends the inspection.

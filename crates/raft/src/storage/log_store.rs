@@ -174,6 +174,8 @@ pub struct LogStore {
     pub(super) segment_backoff: Backoff,
     /// The same, where it was space that was missing.
     pub(super) space_backoff: Backoff,
+    /// False while the next snapshot needs the space that another segment would take.
+    pub(crate) may_grow: bool,
     /// What ends the server the next time that it is asked for something.
     pub(super) fatal_error: Option<LogError>,
     /// Appends that were staged and not yet committed.
@@ -292,6 +294,7 @@ impl LogStore {
             job_threads: Vec::new(),
             segment_backoff: Backoff::default(),
             space_backoff: Backoff::default(),
+            may_grow: true,
             fatal_error: None,
             staged: Vec::new(),
             flusher: Flusher::start(&options.log_io),

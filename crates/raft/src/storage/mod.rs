@@ -64,6 +64,8 @@ pub use entry::entry_kind;
 pub use hard_state::decode_hard_state;
 pub use identity::{BootId, Identity, IdentityError, Stage};
 pub use inspect::DataDirReport;
+#[doc(hidden)]
+pub use inspect::{DamagedFile, FileRole, SnapshotHealth};
 pub use log_io::{LogIo, Waker, WriteMode};
 pub use log_store::{LogError, LogFindings, LogOptions, LogStore, Preallocation, TornTail};
 pub use peer_epochs::{DirEpoch, EpochCheck, PeerEpochs};

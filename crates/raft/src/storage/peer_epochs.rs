@@ -169,6 +169,13 @@ impl PeerEpochs {
         self.file_problem.as_deref()
     }
 
+    /// Whether this server has ever been connected to another one.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn has_peers(&self) -> bool {
+        !self.seen.is_empty()
+    }
+
     /// How far the directory of a peer had come when that was last made durable here.
     #[must_use]
     pub fn recorded(&self, member: Member) -> Option<DirEpoch> {

@@ -50,8 +50,12 @@ impl ReservedSpace {
     }
 
     /// Gives up to `bytes` of the space back to the disk.
-    pub(super) fn shrink(&self, disk: &dyn Disk, bytes: u64) -> io::Result<()> {
-        let _turn = self.lock();
+    pub(super) fn shrink(
+        &self,
+        _turn: &MutexGuard<'_, ()>,
+        disk: &dyn Disk,
+        bytes: u64,
+    ) -> io::Result<()> {
         let file = disk.open(NEXT)?;
         let left = file.len()?.saturating_sub(bytes);
         self.set_bytes(left);

@@ -59,7 +59,7 @@ impl LogStore {
             self.space_backoff = Backoff::default();
             return None;
         }
-        if self.wal.has_fresh_segment() && self.space_backoff.is_due() {
+        if self.may_grow && self.wal.has_fresh_segment() && self.space_backoff.is_due() {
             self.space_backoff.fail();
             self.wal.retry_segment();
             if let Err(error) = self.preallocate_next() {
@@ -154,6 +154,10 @@ impl LogStore {
             }
         }
         while let Some(job) = self.wal.take_job() {
+            if job.makes_segment() && !self.may_grow {
+                self.take_over(job.run_without_allocating())?;
+                continue;
+            }
             let job_thread = match self.preallocation {
                 Preallocation::Inline => Err(job),
                 Preallocation::Thread => JobThread::start(job),

@@ -6,6 +6,7 @@
 //! {index:016x}-{term:016x}.own         written by this server, out of its own log
 //! {index:016x}-{term:016x}.received    sent by another one
 //! {index}-{term}-{bytes}-{hash}.part   being received; says in its name what it will be
+//! {index:016x}-{term:016x}.parity      can restore damaged parts of the own one
 //! next.writing                         space held for the next own one, which is written there
 //! ```
 //!
@@ -29,6 +30,7 @@ use crate::node::{Configuration, Index, Position, SnapshotId, SnapshotPoint, Ter
 use crate::state_machine::StateMachine;
 
 mod attached;
+mod parity;
 #[cfg(test)]
 mod tests;
 
@@ -65,18 +67,23 @@ impl Stored {
         format!("{:016x}-{:016x}.{}", index.0, term.0, self.origin.extension())
     }
 
+    fn parity_name(self) -> String {
+        Self { origin: Origin::Own, ..self }.name().replace("own", "parity")
+    }
+
+    /// Parity without its snapshot stands for a snapshot that is missing.
     fn parse(name: &str) -> Option<Self> {
         let (position, extension) = name.split_once('.')?;
         let (index, term) = position.split_once('-')?;
         let number = |text: &str| u64::from_str_radix(text, 16).ok();
         let position = Position { index: Index(number(index)?), term: Term(number(term)?) };
         let origin = match extension {
-            "own" => Origin::Own,
+            "own" | "parity" => Origin::Own,
             "received" => Origin::Received,
             _ => return None,
         };
         let stored = Self { position, origin };
-        (stored.name() == name).then_some(stored)
+        (stored.name() == name || stored.parity_name() == name).then_some(stored)
     }
 }
 
@@ -152,13 +159,15 @@ pub struct SnapshotStore {
     stop: StopFlag,
     pub(super) reserved: Arc<ReservedSpace>,
     attachments: Attachments,
+    /// The start has read this snapshot with the help of its parity, so it must be replaced.
+    pub(crate) mended: Option<SnapshotId>,
 }
 
 impl SnapshotStore {
     pub(crate) fn new(disk: Arc<dyn Disk>, lock: Arc<wal::Lock>, options: SnapshotOptions) -> Self {
         let attachments = Attachments::new(Arc::clone(&disk), None);
         let (stop, reserved) = Default::default();
-        Self { disk, _lock: lock, options, stop, reserved, attachments }
+        Self { disk, _lock: lock, options, stop, reserved, attachments, mended: None }
     }
 
     /// Allows attachments to be added. Otherwise they are only read.
@@ -188,6 +197,7 @@ impl SnapshotStore {
         let mut stored: Vec<Stored> =
             self.disk.list()?.iter().filter_map(|name| Stored::parse(name)).collect();
         stored.sort_unstable();
+        stored.dedup();
         Ok(stored)
     }
 
@@ -212,7 +222,12 @@ impl SnapshotStore {
         let version = M::state_version(&image);
         let listed = M::prepare_snapshot(&image);
         let state = |out: &mut dyn Write| M::write_attached(image, &listed, out);
-        self.write_tested(point, (version, &listed), state, || self.test_next::<M>())
+        let id = self.write_tested(point, (version, &listed), state, || self.test_next::<M>())?;
+        if M::WRITES_PARITY {
+            // The snapshot is complete without it.
+            let _ = self.replace_parity(point);
+        }
+        Ok(id)
     }
 
     /// Restores the new snapshot before it gets its name, so that no start finds an unusable one.
@@ -325,7 +340,7 @@ impl SnapshotStore {
 
     /// Reads a snapshot from the medium, all of it, and says which it is.
     pub(super) fn verify(&self, stored: Stored) -> Result<SnapshotId, SnapshotError> {
-        Ok(self.read(stored, |reader| reader.verify())?.id)
+        Ok(self.read(self.open(stored)?.as_ref(), stored, |reader| reader.verify())?.id)
     }
 
     /// Whether the snapshot of this name is still what it was.
@@ -344,7 +359,15 @@ impl SnapshotStore {
         &self,
         stored: Stored,
     ) -> Result<(SnapshotHeader, M), SnapshotError> {
-        let (header, machine) = self.read(stored, |reader| {
+        self.restore_from(self.open(stored)?.as_ref(), stored)
+    }
+
+    fn restore_from<M: StateMachine>(
+        &self,
+        file: &dyn File,
+        stored: Stored,
+    ) -> Result<(SnapshotHeader, M), SnapshotError> {
+        let (header, machine) = self.read(file, stored, |reader| {
             let version = reader.state_version();
             if version > M::STATE_VERSION_MAX {
                 let path = self.disk.path(&stored.name());
@@ -362,14 +385,17 @@ impl SnapshotStore {
         Ok((header, machine))
     }
 
+    fn open(&self, stored: Stored) -> Result<Box<dyn File>, SnapshotError> {
+        self.disk.open(&stored.name()).map_err(|error| self.read_error(stored, error))
+    }
+
     fn read<T>(
         &self,
+        file: &dyn File,
         stored: Stored,
         read: impl FnOnce(StateReader<'_>) -> io::Result<T>,
     ) -> Result<T, SnapshotError> {
-        let name = stored.name();
-        let file = self.disk.open(&name).map_err(|error| self.read_error(stored, error))?;
-        let reader = StateReader::open(file.as_ref(), &self.disk.path(&name), &self.stop)?;
+        let reader = StateReader::open(file, &self.disk.path(&stored.name()), &self.stop)?;
         read(reader).map_err(|error| self.read_error(stored, error))
     }
 
@@ -406,6 +432,7 @@ impl SnapshotStore {
         let mut removed = 0;
         for stored in self.list()? {
             if stored.position.index < newest && !is_needed(&stored) || is_replaced(stored) {
+                self.remove_parity(stored)?;
                 self.remove_if_there(&stored.name())?;
                 removed += 1;
             }

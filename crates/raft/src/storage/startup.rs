@@ -60,6 +60,7 @@ struct ChosenSnapshot<M> {
     stored: Stored,
     header: SnapshotHeader,
     machine: M,
+    is_mended: bool,
 }
 
 struct OpenedLog {
@@ -94,7 +95,7 @@ impl DataDir {
         settings: Option<AttachmentSettings>,
         empty: impl FnOnce() -> M,
     ) -> Result<StartupState<M>, DataDirError> {
-        let snapshots = self.snapshots(options)?.writable(settings);
+        let mut snapshots = self.snapshots(options)?.writable(settings);
         let mut snapshot_findings = SnapshotFindings::default();
         let mut listed = self.list_snapshots(&snapshots)?;
         let (chosen, OpenedLog { mut log, findings: log_findings, state }) = loop {
@@ -129,16 +130,16 @@ impl DataDir {
             (None, _) => log.durable_state(options.recent_bytes_max, start.index)?,
         };
         self.clear_unreadable_unless_damaged(&log)?;
-        snapshot_findings.used = usable.as_ref().map(|chosen| chosen.header.id);
-        state.snapshot = snapshot_findings.used;
+        state.snapshot = usable.as_ref().map(|chosen| chosen.header.id);
+        snapshot_findings.used = state.snapshot;
+        snapshots.mended = usable.as_ref().filter(|it| it.is_mended).map(|it| it.header.id);
         let machine = match usable {
             Some(chosen) => {
                 state.configuration = chosen.header.configuration;
                 Some(chosen.machine)
             }
             None if start.index == Index(0) => {
-                // The log begins with the same; should that entry be damaged, whom to ask for it
-                // is still known.
+                // If the log's first entry is damaged, this says whom to ask for it.
                 state.configuration = self.founders();
                 Some(empty().attach(snapshots.attachments()))
             }
@@ -349,9 +350,12 @@ fn choose<M: StateMachine>(
     snapshot_findings: &mut SnapshotFindings,
 ) -> Result<Option<ChosenSnapshot<M>>, DataDirError> {
     for stored in listed.iter().rev() {
-        match snapshots.restore::<M>(*stored) {
-            Ok((header, machine)) => {
-                return Ok(Some(ChosenSnapshot { stored: *stored, header, machine }));
+        match snapshots.restore_or_mend::<M>(*stored) {
+            Ok((header, machine, damage)) => {
+                let is_mended = damage.is_some();
+                let described = damage.map(|it| format!("{it}; its parity has restored it"));
+                snapshot_findings.damaged.extend(described);
+                return Ok(Some(ChosenSnapshot { stored: *stored, header, machine, is_mended }));
             }
             Err(error @ SnapshotError::Damaged { .. }) => {
                 snapshot_findings.damaged.push(error.to_string())

@@ -118,6 +118,15 @@ impl StoreModel {
         let applied = self.compact(revision, revision);
         if let Applied::Compacted(_) = applied {
             self.bounds.last_compaction = Some(revision);
+            let (all, before) =
+                (Keys::Range("".into(), None), Revision(revision.0.saturating_sub(1)));
+            let existed = |key| self.range(&Keys::Key(key), before).next().is_some();
+            if self
+                .changes(&all, revision, revision)
+                .any(|(version, _)| existed(version.key.clone()))
+            {
+                self.bounds.without_replaced = Some(revision);
+            }
             self.nested.compactions += 1;
             self.nested.empty_compactions += u64::from(revision.0 <= 1);
         }

@@ -36,7 +36,7 @@ use std::fmt;
 use model::Mismatch;
 
 /// The names of all invariants.
-pub const INVARIANTS: [&str; 94] = [
+pub const INVARIANTS: [&str; 95] = [
     "a checkpoint keeps the TTL",
     "a command has the model's verdict",
     "a contender gets its lock",
@@ -54,6 +54,7 @@ pub const INVARIANTS: [&str; 94] = [
     "a leader counts what it was told",
     "a leader has a quorum's votes",
     "a damaged value is not served",
+    "deletes free a full disk",
     "a leader votes",
     "a lease ends in one revision",
     "a lease outlasts its validity",

@@ -126,7 +126,9 @@ impl Query {
         if revision.0 > current.0 + 1 {
             return Some(Rejection::Future { revision, current });
         }
-        (revision < changes_from).then_some(Rejection::Compacted { revision, oldest: changes_from })
+        let needs_replaced = matches!(self.subject, Subject::Results { .. });
+        let oldest = if needs_replaced { bounds.replaced_from() } else { changes_from };
+        (revision < oldest).then_some(Rejection::Compacted { revision, oldest })
     }
 
     /// Reads the next page, and compares all that was read so far with the model.

@@ -67,12 +67,12 @@ impl Selections {
         (txn, outcome, index): (&NestedTxn, TxnOutcome, Index),
         (first_index, expected): (Index, &[Expected]),
     ) -> Result<(), Broken> {
-        let Bounds { compacted, changes_from, .. } = model.bounds_at(Index(view.applied()));
+        let bounds @ Bounds { compacted, .. } = model.bounds_at(Index(view.applied()));
         let reads_compacted = |line: &Expected| match line {
             Expected::Step(step) => step.read_at.is_some_and(|revision| revision < compacted),
             Expected::Block(..) => false,
         };
-        let oldest = if outcome.wrote { changes_from } else { compacted };
+        let oldest = if outcome.wrote { bounds.replaced_from() } else { compacted };
         let is_lost = outcome.revision < oldest || expected.iter().any(reads_compacted);
         let is_retry = index > first_index;
         self.results_of_a_retry += u64::from(is_retry && !is_lost);

@@ -73,11 +73,13 @@ pub(crate) fn check_beginning(
 /// A store with these bounds has read the page that begins at `from`.
 pub(crate) fn check_page(
     bounds: Bounds,
-    from: HistoryPosition,
+    (filter, from): (&WatchFilter, HistoryPosition),
     page: &Result<WatchPage, Rejection>,
     counts: &mut WatchCounts,
 ) -> Result<(), Broken> {
     let (revision, oldest) = (from.revision, bounds.changes_from);
+    let oldest =
+        if filter.previous && revision >= oldest { bounds.replaced_from() } else { oldest };
     counts.at_the_oldest += u64::from(revision == oldest && revision == bounds.compacted);
     let due = (revision < oldest).then_some(Rejection::Compacted { revision, oldest });
     let invariant = match page {

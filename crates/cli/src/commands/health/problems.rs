@@ -152,6 +152,9 @@ fn member_problem(
     if server.details().is_some_and(|details| details.damaged_entries > 0) {
         return problem(ProblemKind::Damaged, "has corrupt log entries");
     }
+    if let Some(text) = server.damage_text() {
+        return problem(ProblemKind::Damaged, &text);
+    }
     let follows = report.leader.as_ref().is_some_and(|it| it.id == leader.node);
     let is_heard =
         member.heard_ms_ago.map(Duration::from_millis).is_some_and(|ago| ago < goal.heard_within);

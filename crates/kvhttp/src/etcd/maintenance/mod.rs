@@ -64,9 +64,16 @@ async fn status(call: Call, _: StatusRequest) -> Result<StatusResponse, Status> 
     })
 }
 
-/// A compaction frees memory and the next snapshot frees the disk, so there is nothing to do.
+/// Starts a purge of this server's files, and does not wait for it.
 async fn defragment(call: Call, _: DefragmentRequest) -> Result<DefragmentResponse, Status> {
     call.authorize(Scope::Root).await?;
+    // A follower must first apply the compaction that the caller has made. As in etcd, the call
+    // also works without a leader.
+    if call.handle().state().has_leader {
+        report(&call, Consistency::Linearizable).await?;
+    }
+    let started = call.handle().admin(call.caller(), Admin::Purge, call.timeout()).await;
+    started.map_err(errors::service)?;
     Ok(DefragmentResponse::default())
 }
 

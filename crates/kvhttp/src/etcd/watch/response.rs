@@ -88,6 +88,11 @@ impl Writer {
                 compact_revision: oldest.0.cast_signed(),
                 ..self.response(id, Revision(0))
             },
+            Notice::Failed(id, ref error) => WatchResponse {
+                canceled: true,
+                cancel_reason: error.to_string(),
+                ..self.response(id, Revision(0))
+            },
             Notice::Progress(id, at) => self.response(id.unwrap_or(NO_WATCH), at),
         };
         self.start_message(&response, 0)?;

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use super::page::Page;
+use crate::service::ServiceError;
 use crate::store::watch::WatchFilter;
 use crate::store::{Keys, Revision};
 
@@ -71,6 +72,8 @@ pub enum Notice {
         /// The oldest revision from which a watch can start.
         oldest: Revision,
     },
+    /// A value of the next events is lost. The watch keeps its id until it is cancelled.
+    Failed(WatchId, ServiceError),
     /// Earlier notices contain all events up to the revision, for one watch or for all.
     Progress(Option<WatchId>, Revision),
     /// Events of one watch.

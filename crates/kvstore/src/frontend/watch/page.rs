@@ -199,7 +199,7 @@ impl<'a> PageReader<'a> {
             return Ok(Arc::clone(page));
         }
         let PageKey { from, through, ref filter } = key.0;
-        let view = view_with(from.revision, self.view, &self.earlier);
+        let view = view_with((filter, from.revision), self.view, &self.earlier);
         let selected = view.select_revisions(filter, (from, through));
         let loaded = self.values.load(selected.map_err(PageError::Rejected)?)?;
         let page =
@@ -213,12 +213,16 @@ impl<'a> PageReader<'a> {
     }
 }
 
-/// The latest view that has the changes of `revision`, or else the view of the round.
-fn view_with<'a>(revision: Revision, current: &'a View, earlier: &'a [Arc<View>]) -> &'a View {
+/// The latest view that has the events of `revision`, or else the view of the round.
+fn view_with<'a>(
+    (filter, revision): (&WatchFilter, Revision),
+    current: &'a View,
+    earlier: &'a [Arc<View>],
+) -> &'a View {
     let has_it = |view: &&View| {
         view.applied() <= current.applied()
             && view.revision() >= revision
-            && view.check_changes_kept(revision).is_ok()
+            && view.check_events_kept(filter, revision).is_ok()
     };
     let earlier = earlier.iter().rev().map(|view| &**view);
     std::iter::once(current).chain(earlier).find(has_it).unwrap_or(current)

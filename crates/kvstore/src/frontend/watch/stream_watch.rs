@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use super::message::{Events, Notice, Part, WatchId, WatchOptions};
 use super::page::{EventFormat, Page, PageError, PageKey, PageReader};
+use crate::service::ErrorKind;
 use crate::store::watch::WatchFilter;
 use crate::store::{HistoryPosition, Rejection, Revision, View};
 
@@ -42,6 +43,7 @@ pub(super) enum Phase {
     Measuring(u64),
     /// It is sending a large revision, and this part is the next one.
     Sending(Part),
+    /// Its next events are compacted or lost.
     Compacted,
 }
 
@@ -110,6 +112,22 @@ impl Watch {
     ) -> Result<Option<Notice>, PageError> {
         let page = match (reader.read(self.page_key(), format), self.phase) {
             (Ok(page), _) => page,
+            (Err(PageError::Rejected(_)), Phase::Reading | Phase::Measuring(_))
+                if self.without_previous != Some(self.position.revision)
+                    && reader.view.check_changes_kept(self.position.revision).is_ok() =>
+            {
+                // Only the previous versions are compacted, so the revision is read without them.
+                self.without_previous = Some(self.position.revision);
+                (self.position.offset, self.phase) = (0, Phase::Reading);
+                return Ok(None);
+            }
+            (Err(PageError::Failed(error)), Phase::Reading | Phase::Measuring(_))
+                if error.kind == ErrorKind::Internal =>
+            {
+                // A client would retry a failed stream forever, and its other watches are intact.
+                self.phase = Phase::Compacted;
+                return Ok(Some(Notice::Failed(id, error)));
+            }
             (
                 Err(PageError::Rejected(Rejection::Compacted { oldest, .. })),
                 Phase::Reading | Phase::Measuring(_),

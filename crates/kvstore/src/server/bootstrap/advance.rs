@@ -126,6 +126,12 @@ impl Server {
         let empty = || Machine::new(Store::new(StoreLimits::default()));
         let values = Arc::new(self.settings.values);
         let recovered = data_dir.load_with_attachments(&self.settings.log, Some(values), empty)?;
+        super::alone::check_can_serve(&recovered, &data_dir).map_err(|damage| {
+            ServeError::Data {
+                path: self.settings.data.clone(),
+                source: std::io::Error::other(damage),
+            }
+        })?;
         self.events.emit(&Event::Recovered {
             term: recovered.state.hard_state.term.0,
             entries: recovered.log_findings.entries,

@@ -3,6 +3,7 @@
 //! itself, and starts the replica.
 
 pub(super) mod advance;
+mod alone;
 pub(super) mod presence;
 
 use std::rc::Rc;

@@ -11,6 +11,7 @@ use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 
+use bytes::Bytes;
 use raft::node::{Configuration, Incarnation, Member};
 use raft::storage::{
     DataDirError, Gap, QuorumLossError, QuorumLossRecovery, RecoveryOptions, RecoveryReport,
@@ -39,6 +40,18 @@ fn choose_gap(saved: Revision, min_revision: Option<u64>) -> Result<Gap<Machine>
 pub struct Recovery {
     recovery: QuorumLossRecovery,
     directory: PathBuf,
+    salvaged: Salvaged,
+}
+
+/// What a recovery keeps of the store.
+#[doc(hidden)]
+#[derive(Clone, Debug, Default)]
+#[non_exhaustive]
+pub struct Salvaged {
+    /// The last revision of the old cluster that is kept.
+    pub revision: Revision,
+    /// The keys of that revision that are dropped, because their values are damaged.
+    pub lost_keys: Vec<Bytes>,
 }
 
 /// Makes a cluster of one server out of the directory of one whose cluster has lost its majority
@@ -107,16 +120,21 @@ fn prepare(
     let options = offline_log_options(config)?;
     let drawn = getrandom::u64().map_err(ServeError::from)?;
     let empty = || Machine::new(Store::new(StoreLimits::default()));
+    let mut salvaged = Salvaged::default();
     let recovery = QuorumLossRecovery::prepare_numbered(
         disk,
         (wanted, number),
         &options,
         empty,
         || Incarnation(drawn),
-        |machine: &Machine| choose_gap(machine.store().revision(), min_revision),
+        |machine: &Machine| {
+            let revision = machine.store().revision();
+            salvaged = Salvaged { revision, lost_keys: machine.lost_keys.clone() };
+            choose_gap(revision, min_revision)
+        },
     );
     match recovery.and_then(|recovery| refuse_stateless(recovery, directory)) {
-        Ok(recovery) => Ok(Recovery { recovery, directory: directory.clone() }),
+        Ok(recovery) => Ok(Recovery { recovery, directory: directory.clone(), salvaged }),
         Err(error) => {
             // A server that runs on the directory is left alone.
             match &error {
@@ -152,6 +170,13 @@ impl Recovery {
     #[must_use]
     pub fn report(&self) -> &RecoveryReport {
         self.recovery.report()
+    }
+
+    /// What is kept of the store.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn salvaged(&self) -> &Salvaged {
+        &self.salvaged
     }
 
     /// Makes the new cluster count, for good.

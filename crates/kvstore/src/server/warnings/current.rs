@@ -15,6 +15,7 @@ use crate::server::local::{LocalMember, Phase};
 use crate::server::long_revision_warning;
 use crate::server::peer::Peers;
 use crate::server::state::Server;
+use crate::server::value_repair;
 use crate::wire::response::oversized_revision_prefix;
 
 /// The longest warning in a status.
@@ -74,6 +75,7 @@ impl Server {
                 status.damaged
             ));
         }
+        texts.extend(value_repair::warning(local));
         if status.state_machine == StateMachineStatus::Missing {
             texts.push("the server has no usable state and is waiting for a snapshot".to_owned());
         }

@@ -132,7 +132,8 @@ impl Warnings {
         }
         if machine.is_none() {
             let text = "no usable snapshot is left: this server votes and stores the log, but \
-                        serves no requests until the leader has sent it a snapshot";
+                        serves no requests until the leader has sent it a snapshot. If there is \
+                        no other server, see `kvctl help recovery`";
             self.events.warn("no-snapshot", text.to_owned());
         }
     }

@@ -5,6 +5,7 @@ use crate::store::Keys;
 use crate::store::record::Record;
 use crate::store::reply::Revision;
 use std::collections::VecDeque;
+use std::ops::Range;
 use std::sync::{Arc, OnceLock};
 
 /// Changes in a chunk.
@@ -65,6 +66,12 @@ impl Change {
         self.after.state().mod_revision
     }
 
+    /// Whether it has a value that no read of its own revision or a later one can see.
+    pub(super) fn replaces_earlier_revision(&self) -> bool {
+        let replaced = self.before.as_ref().and_then(Record::live);
+        replaced.is_some_and(|before| before.state().mod_revision < self.revision())
+    }
+
     fn stored_bytes(&self) -> u64 {
         self.before.as_ref().map_or(0, Record::stored_bytes)
     }
@@ -107,14 +114,27 @@ impl ChangeLog {
     }
 
     pub(super) fn get(&self, number: u64) -> Option<&Change> {
+        let (chunk, place) = self.locate(number)?;
+        let chunk = if chunk == self.full.len() { &self.open } else { self.full.get(chunk)? };
+        chunk.changes.get(place)
+    }
+
+    fn get_mut(&mut self, number: u64) -> Option<&mut Change> {
+        let (chunk, place) = self.locate(number)?;
+        let chunk = match chunk == self.full.len() {
+            true => &mut self.open,
+            false => Arc::make_mut(&mut self.full).get_mut(chunk)?,
+        };
+        Arc::make_mut(chunk).changes.get_mut(place)
+    }
+
+    /// The position of a change's chunk, and its position in that chunk.
+    #[inline]
+    fn locate(&self, number: u64) -> Option<(usize, usize)> {
         let from_start = number.checked_sub(self.start)?;
         let chunk = number / CHUNK_CHANGES - self.start / CHUNK_CHANGES;
         let place = if chunk == 0 { from_start } else { number % CHUNK_CHANGES };
-        let chunk = match chunk == self.full.len() as u64 {
-            true => &self.open,
-            false => self.full.get(chunk as usize)?,
-        };
-        chunk.changes.get(place as usize)
+        Some((chunk as usize, place as usize))
     }
 
     /// What the changes before this one, or all, have taken in memory.
@@ -163,6 +183,20 @@ impl ChangeLog {
             Arc::make_mut(&mut self.full).push_back(std::mem::take(&mut self.open));
         }
         bytes
+    }
+
+    /// Drops the earlier versions that these changes have replaced. They must be the oldest ones
+    /// that are kept, because the size of the changes before them seems to grow by as much.
+    pub(super) fn drop_replaced(&mut self, numbers: Range<u64>) {
+        let mut bytes_before = self.bytes_before(numbers.end);
+        for number in numbers.rev() {
+            let Some(change) = self.get_mut(number) else { continue };
+            let dropped =
+                change.replaces_earlier_revision().then(|| change.before.take()).flatten();
+            bytes_before -= change.bytes();
+            change.bytes_before = bytes_before;
+            self.stored_bytes -= dropped.as_ref().map_or(0, Record::stored_bytes);
+        }
     }
 
     /// Removes the changes below `number`, and shows each to `removed`.

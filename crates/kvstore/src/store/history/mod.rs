@@ -12,6 +12,7 @@ mod cursor;
 mod log;
 mod position;
 mod read;
+mod replaced;
 #[cfg(feature = "server")]
 mod version_log;
 mod watch;
@@ -63,6 +64,8 @@ pub(super) struct History {
     /// `start` does not show it, but it must not succeed again.
     empty_compaction: Option<Revision>,
     first_kept: u64,
+    /// The last revision whose changes were found to lack versions that they have replaced.
+    without_replaced: Option<Revision>,
     log: ChangeLog,
     tombstones: Tree,
     /// Minutes since 1970, by the first revision that was proposed in each.
@@ -108,7 +111,16 @@ impl History {
     pub(super) fn new(start: HistoryStart, first: u64) -> History {
         let (tombstones, minutes) = Default::default();
         let log = ChangeLog::starting_at(first);
-        History { start, empty_compaction: None, first_kept: first, log, tombstones, minutes }
+        let (empty_compaction, without_replaced) = (None, None);
+        History {
+            start,
+            empty_compaction,
+            first_kept: first,
+            without_replaced,
+            log,
+            tombstones,
+            minutes,
+        }
     }
 
     pub(super) fn start(&self) -> HistoryStart {

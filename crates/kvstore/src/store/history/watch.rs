@@ -35,6 +35,18 @@ impl View {
         self.keyspace.check_changes_kept(revision)
     }
 
+    /// The same, with the previous versions if the watch reports them.
+    pub(crate) fn check_events_kept(
+        &self,
+        filter: &WatchFilter,
+        revision: Revision,
+    ) -> Result<(), Rejection> {
+        match filter.previous {
+            true => self.keyspace.check_replaced_kept(revision),
+            false => self.keyspace.check_changes_kept(revision),
+        }
+    }
+
     /// Selects a page of the events from `from` up to revision `through`. The page has whole
     /// revisions, or a part of only one. Offsets count changes.
     pub(crate) fn select_revisions(
@@ -43,6 +55,7 @@ impl View {
         (from, through): (HistoryPosition, Revision),
     ) -> Result<SelectedPage<'_>, Rejection> {
         let cursor = self.keyspace.cursor((from, through), Paging::Revisions)?;
+        self.check_events_kept(filter, from.revision)?;
         Ok(cursor.select(filter, PageBudget::default()))
     }
 }
@@ -84,6 +97,7 @@ impl<'a> WatchReader<'a> {
         budget: PageBudget,
     ) -> Result<SelectedPage<'a>, Rejection> {
         let cursor = self.view.keyspace.cursor((from, Revision(u64::MAX)), Paging::Items)?;
+        self.view.check_events_kept(filter, from.revision)?;
         if from >= self.end() || self.is_untouched(filter, from.revision) {
             return Ok(cursor.skip_to_end());
         }

@@ -11,8 +11,8 @@ use crate::store::reading::{ReadError, Work};
 use crate::store::tree::TreePath;
 use crate::store::txn::{Branch, COMPARED_KEYS_MAX, Transaction, TxnOutcome};
 use crate::store::{
-    Dialect, FeatureLevel, Fence, LeaseId, LeaseSeed, LoadError, Record, Refusal, Rejection,
-    Revision, SetLease, Ttl, Txn, View, WriteError,
+    Dialect, FeatureLevel, Fence, LeaseId, LeaseSeed, Record, Refusal, Rejection, Revision,
+    SetLease, Ttl, Txn, View, WriteError,
 };
 
 impl View {
@@ -61,7 +61,7 @@ impl Keyspace {
         let new_leases = self.grant_for_puts(seed, &steps)?;
         let mut wrote = false;
         for step in &steps {
-            wrote |= self.write_step(step, &new_leases)?;
+            wrote |= self.write_step(step, &new_leases);
         }
         if wrote {
             self.end_revision();
@@ -130,14 +130,10 @@ impl Keyspace {
     }
 
     /// Returns whether the step changed a key.
-    fn write_step(
-        &mut self,
-        step: &Step,
-        new_leases: &BTreeMap<Ttl, LeaseId>,
-    ) -> Result<bool, LoadError> {
+    fn write_step(&mut self, step: &Step, new_leases: &BTreeMap<Ttl, LeaseId>) -> bool {
         let (key, value, lease) = match step {
-            Step::Get { .. } | Step::Txn(_) => return Ok(false),
-            Step::Delete(keys) => return Ok(self.remove_range(&keys.to_range()) > 0),
+            Step::Get { .. } | Step::Txn(_) => return false,
+            Step::Delete(keys) => return self.remove_range(&keys.to_range()) > 0,
             Step::Put { key, value, lease } => (key, value, lease),
         };
         let lease = match lease {
@@ -146,12 +142,12 @@ impl Keyspace {
             SetLease::Keep => self.get(key).and_then(Record::lease),
             SetLease::New(ttl) => new_leases.get(ttl).copied(),
         };
-        let kept = match value.is_none().then(|| self.get(key)).flatten() {
-            Some(record) => Some(record.load()?.into_owned()),
-            None => None,
-        };
-        let value = value.as_deref().or(kept.as_ref().map(|it| it.entry().value));
-        self.put(key, value.unwrap_or_default(), lease, &TreePath::default());
-        Ok(true)
+        match value.is_none().then(|| self.get(key).cloned()).flatten() {
+            Some(current) => self.put_same_value(&current, lease),
+            None => {
+                _ = self.put(key, value.as_deref().unwrap_or_default(), lease, &TreePath::default())
+            }
+        }
+        true
     }
 }

@@ -11,7 +11,8 @@ use super::{
     ALARM, ATTRIBUTES, AUTH, BASE_VERSION, CHECKPOINT, CHECKPOINTS_VERSION, CLIENT_URLS,
     EMPTY_COMPACTION, END, End, FILES, FILES_VERSION, HEAD, HISTORY_VERSION, Head, KEY, Key,
     LARGE_VERSION, LEASE, LEASE_CLOCK, LEASES_VERSION, MINUTE, OLDER, OWNED_SESSION, Older,
-    REFERENCE, ROLE, RestoreError, SESSION, Session, TOMBSTONE, UPLOAD, USER,
+    PURGE_FILES_VERSION, PURGE_VERSION, REFERENCE, ROLE, RestoreError, SESSION, Session, TOMBSTONE,
+    UPLOAD, USER,
 };
 use crate::store::auth::{AuthError, Permission, User};
 use crate::store::codec::{self, DecodeError};
@@ -397,6 +398,9 @@ impl SnapshotLoader {
                 keyspace.restore(std::mem::take(&mut self.keys));
                 if let Some(history) = keyspace.history_mut() {
                     std::mem::take(&mut self.history).finish(history)?;
+                    if store.level >= FeatureLevel::PURGE {
+                        history.detect_dropped();
+                    }
                 }
                 let coverage =
                     if self.counter.has_files { Coverage::Checksums } else { Coverage::Values };
@@ -446,7 +450,8 @@ fn from_head(body: &[u8], has_files: bool) -> Result<Store, RestoreError> {
     let version = codec::take("the header", body)?.0;
     let (head, start): (Head, Option<HistoryStart>) = match (version, has_files) {
         (BASE_VERSION, false) => (codec::exact("the header", body)?, None),
-        (HISTORY_VERSION..=LARGE_VERSION, false) | (FILES_VERSION, true) => {
+        (HISTORY_VERSION..=LARGE_VERSION | PURGE_VERSION, false)
+        | (FILES_VERSION | PURGE_FILES_VERSION, true) => {
             codec::exact("the header", body).map(|(head, it)| (head, Some(it)))?
         }
         _ => return Err(RestoreError::Version(version)),
@@ -476,7 +481,8 @@ fn from_head(body: &[u8], has_files: bool) -> Result<Store, RestoreError> {
             HISTORY_VERSION => FeatureLevel::HISTORY,
             LEASES_VERSION => FeatureLevel::LEASES,
             CHECKPOINTS_VERSION => FeatureLevel::ETCD,
-            _ => FeatureLevel::LARGE,
+            LARGE_VERSION | FILES_VERSION => FeatureLevel::LARGE,
+            _ => FeatureLevel::PURGE,
         };
         store.keyspace.begin_history(start);
     }

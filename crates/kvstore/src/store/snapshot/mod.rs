@@ -56,7 +56,9 @@
 //!  20 reference    file, offset, size, length, checksum    before a 1 or 5 whose value it replaces
 //! ```
 //!
-//! Versions 1 to 4 are released. A new kind of record needs a new version and a new feature level,
+//! Versions 7 and 8 are versions 5 and 6 at feature level 5.
+//!
+//! Versions 1 to 6 are released. A new kind of record needs a new version and a new feature level,
 //! because released servers reject a snapshot with an unknown kind.
 
 mod history;
@@ -90,6 +92,8 @@ const LEASES_VERSION: u16 = 3;
 const CHECKPOINTS_VERSION: u16 = 4;
 const LARGE_VERSION: u16 = 5;
 const FILES_VERSION: u16 = 6;
+const PURGE_VERSION: u16 = 7;
+const PURGE_FILES_VERSION: u16 = 8;
 
 /// No record is longer: the largest value there may be, or a session with all its replies.
 pub const RECORD_BYTES_MAX: u32 = 48 << 20;
@@ -205,8 +209,10 @@ impl Store {
                 FeatureLevel::HISTORY => HISTORY_VERSION,
                 FeatureLevel::LEASES => LEASES_VERSION,
                 FeatureLevel::ETCD => CHECKPOINTS_VERSION,
-                _ if files.is_some() => FILES_VERSION,
-                _ => LARGE_VERSION,
+                FeatureLevel::LARGE if files.is_some() => FILES_VERSION,
+                FeatureLevel::LARGE => LARGE_VERSION,
+                _ if files.is_some() => PURGE_FILES_VERSION,
+                _ => PURGE_VERSION,
             };
             out.write(HEAD, &(self.head(version), history.start()))?;
             files.iter().try_for_each(|files| out.write(FILES, &files.header_sizes()))?;

@@ -52,7 +52,6 @@ fn reading_commands() -> Vec<Bytes> {
         plain(Operation::Delete { key: b"a", condition: Condition::Value(b"wrong") }),
         txn(compare(Keys::Key("a".into()), Relation::Greater), put("c", Some("4"))),
         txn(compare(all(), Relation::NotEqual), put("d", Some("5"))),
-        txn(Vec::new(), put("b", None)),
         Action::Txn(flat).to_bytes(None),
     ]
 }

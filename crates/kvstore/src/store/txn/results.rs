@@ -18,7 +18,7 @@ impl View {
     /// Whether the history still has the results of a transaction that has ended with `outcome`.
     pub(crate) fn check_txn_results(&self, outcome: TxnOutcome) -> Result<(), Rejection> {
         self.keyspace.check_readable(outcome.revision)?;
-        if outcome.wrote { self.keyspace.check_changes_kept(outcome.revision) } else { Ok(()) }
+        if outcome.wrote { self.keyspace.check_replaced_kept(outcome.revision) } else { Ok(()) }
     }
 
     /// The results of a transaction that has ended with `outcome`, from a position on.

@@ -63,7 +63,19 @@ impl<M: StateMachine> SurvivingState<M> {
                     return Err(LogError::InvalidContent(what).into());
                 }
                 ReadBack::Entries(entries) => {
-                    entries.into_iter().try_for_each(|entry| self.apply_entry(&entry))?;
+                    for entry in entries {
+                        if entry.kind == EntryKind::Command
+                            && let Err(error) = self.machine.check_applicable(&entry.payload.bytes)
+                        {
+                            self.losses.push(format!(
+                                "the result of entry {} depends on damaged data, so the entries \
+                                 from there to entry {last} cannot be applied ({error})",
+                                entry.position()
+                            ));
+                            return Ok(());
+                        }
+                        self.apply_entry(&entry)?;
+                    }
                 }
                 ReadBack::Lost(CorruptEntry {
                     position, kind: EntryKind::Configuration, ..
@@ -147,6 +159,10 @@ impl RecoverySource<'_> {
             let promised = log.hard_state().map_or(Term(0), |promised| promised.term);
             surviving.term = promised.max(last.term).max(surviving.position.term);
         }
+        // No entry may be applied afterwards, because it would see the discarded data as deleted.
+        let discarded = surviving.machine.discard_unreadable();
+        let io = |source| DataDirError::Io { path: self.active_dir.path(SNAPSHOTS), source };
+        surviving.losses.extend(discarded.map_err(io)?);
         match surviving.position.index {
             Index(0) => Err(nothing(explained(
                 "the directory contains no entries".to_string(),
@@ -165,8 +181,12 @@ impl RecoverySource<'_> {
         let disk = self.active_dir.subdirectory(SNAPSHOTS).map_err(io)?;
         let store = SnapshotStore::new(disk, Arc::clone(self.lock), self.options.snapshots);
         for stored in store.list().map_err(io)?.into_iter().rev() {
-            match store.restore::<M>(stored) {
-                Ok((header, machine)) => {
+            match store.restore_or_mend::<M>(stored) {
+                Ok((header, machine, _)) => {
+                    let listed = store.attachments_of(stored).map_err(io)?;
+                    if let Err(error) = store.attachments().check_usable(&listed) {
+                        losses.push(format!("a start would reject the snapshot: {error}"));
+                    }
                     let position = header.id.position;
                     let found = SurvivingState::of(machine, position, header.configuration);
                     return Ok(Some(SurvivingState { snapshot: Some(position), ..found }));

@@ -7,6 +7,7 @@
 
 use std::io;
 
+use wal::File;
 use wal::disk::uninterrupted;
 
 use super::super::attachments::{AttachmentId, Attachments};
@@ -35,9 +36,22 @@ impl SnapshotStore {
 
     /// The attachments that the snapshot file of this name lists.
     fn listed_by(&self, name: &str) -> io::Result<Vec<AttachmentId>> {
-        let file = self.disk.open(name)?;
-        let header = SnapshotHeader::read(file.as_ref(), name).map_err(io::Error::other)?;
-        StateReader::with_header(file.as_ref(), header, &self.stop).attachments()
+        self.listed_in(self.disk.open(name)?.as_ref(), name)
+    }
+
+    fn listed_in(&self, file: &dyn File, name: &str) -> io::Result<Vec<AttachmentId>> {
+        let header = SnapshotHeader::read(file, name).map_err(io::Error::other)?;
+        StateReader::with_header(file, header, &self.stop).attachments()
+    }
+
+    /// The attachments of a snapshot whose file is intact or can be mended.
+    pub(in crate::storage) fn attachments_of(
+        &self,
+        stored: Stored,
+    ) -> io::Result<Vec<AttachmentId>> {
+        self.listed_by(&stored.name()).or_else(|error| {
+            self.listed_in(&self.open_mended(stored).ok_or(error)?, &stored.name())
+        })
     }
 
     /// Whether the file of an abandoned transfer should stay while `next` is received. Its list
@@ -52,8 +66,8 @@ impl SnapshotStore {
         self.attachments.remove_unused(|| {
             let mut listed = Vec::new();
             for name in self.disk.list()? {
-                if Stored::parse(&name).is_some() {
-                    listed.extend(self.listed_by(&name)?);
+                if let Some(stored) = Stored::parse(&name) {
+                    listed.extend(self.listed_by(&stored.name())?);
                 } else if part_index(&name).is_some() {
                     // An incomplete file has no list yet. Its attachments can be fetched again.
                     listed.extend(self.listed_by(&name).unwrap_or_default());

@@ -22,11 +22,22 @@ fn report(refusal: WriteRefusal) -> DetailReport {
         last_term: None,
         build_commit: None,
         level_hold: None,
+        ..DetailReport::default()
     }
 }
 
 fn named_report() -> DetailReport {
     DetailReport { name: Some("node.example".to_owned()), ..report(WriteRefusal::QUOTA) }
+}
+
+fn damage_report() -> DetailReport {
+    DetailReport {
+        damaged_values: 2,
+        damaged_keys: vec!["a".into()],
+        purge_step: Some("log".to_owned()),
+        purge_bytes_left: 300,
+        ..DetailReport::default()
+    }
 }
 
 pub(super) fn add(golden: &mut Golden) {
@@ -44,6 +55,7 @@ pub(super) fn add(golden: &mut Golden) {
         ("details/report/term", DetailReport { last_term: Some(7), ..DetailReport::default() }),
         ("details/report/commit", DetailReport { build_commit, ..DetailReport::default() }),
         ("details/report/hold", DetailReport { level_hold, ..DetailReport::default() }),
+        ("details/report/damage", damage_report()),
     ] {
         let bytes = encoded(1, &report);
         golden.add_frame(name, &bytes, &report, |it| DetailReport::decode_body(&it.body));
@@ -57,11 +69,11 @@ fn a_report_may_have_later_fields_but_must_not_be_truncated() {
     for length in 0..body.len() {
         assert!(DetailReport::decode_body(&body.clone().freeze().slice(..length)).is_err());
     }
-    body.extend_from_slice(b"\0\0\0\0\0\0later");
+    body.extend_from_slice(b"\0\0\0\0\0\0\0\0\0\0later");
     assert_eq!(DetailReport::decode_body(&body.split().freeze()), Ok(report));
     named_report().encode_body(&mut body);
     assert!(DetailReport::decode_body(&body.clone().freeze().slice(..body.len() - 1)).is_err());
-    body.extend_from_slice(b"\x01\x01d\0\0\0\0later");
+    body.extend_from_slice(b"\x01\x01d\0\0\0\0\0\0\0\0later");
     let with_files = DetailReport { etcd_files: Some("d".to_owned()), ..named_report() };
     assert_eq!(DetailReport::decode_body(&body.freeze()), Ok(with_files));
 }

@@ -1,0 +1,63 @@
+//! The purge of deleted data, which the replica carries out. A marker file lets it start over after
+//! a restart, so that an operator who has requested one can rely on it.
+
+use std::fs::{self, File};
+use std::path::PathBuf;
+use std::time::Duration;
+
+use raft::replica::PurgeStep;
+use tokio::time::sleep;
+
+use super::events::{Level, Record};
+use super::local::LocalMember;
+use super::state::SharedServer;
+use crate::leader::maintenance::has_applied_own_term;
+
+const MARKER: &str = "purge.requested";
+
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+
+fn marker(local: &LocalMember) -> PathBuf {
+    local.settings.state.join(MARKER)
+}
+
+pub(super) fn request(local: &mut LocalMember) {
+    let path = marker(local);
+    let Some(replica) = local.replica_mut() else { return };
+    replica.purge();
+    // Without the marker, the purge still runs until the server stops.
+    let _ = File::create(path);
+}
+
+/// Resumes an interrupted purge, and reports the end of each one.
+pub(super) async fn run(server: SharedServer) {
+    let path = marker(&server.borrow().local);
+    let (mut is_interrupted, mut was_running) = (path.exists(), false);
+    loop {
+        sleep(CHECK_INTERVAL).await;
+        let server = &mut *server.borrow_mut();
+        let Some(replica) = server.local.replica_mut() else { continue };
+        // The state must have the compaction that preceded the request.
+        if is_interrupted && has_applied_own_term(replica.node()) {
+            is_interrupted = false;
+            replica.purge();
+        }
+        let is_running = replica.purge_status().is_some();
+        if std::mem::replace(&mut was_running, is_running) && !is_running && !is_interrupted {
+            let _ = fs::remove_file(&path);
+            let text = "removed the deleted and compacted data from this server's files";
+            server.events.log(Record::new(Level::Info, "purged", text));
+        }
+    }
+}
+
+/// The name of a step in reports. These names are stable.
+pub(super) fn step_name(step: PurgeStep) -> &'static str {
+    match step {
+        PurgeStep::Starting => "starting",
+        PurgeStep::Snapshot => "checkpoint",
+        PurgeStep::Attachments => "value_files",
+        PurgeStep::Log => "log",
+        PurgeStep::Removal => "removal",
+    }
+}

@@ -1,0 +1,30 @@
+//! The work that the service hands to its host before it proposes a command that compares values.
+
+use std::sync::{OnceLock, Weak};
+
+use super::request::Proposal;
+use crate::store::auth::Caller;
+use crate::store::{LoadError, Store};
+
+/// Where a check leaves its result. The service drops it when the request has ended.
+pub(super) type CheckResult = OnceLock<Result<(), LoadError>>;
+
+/// The loading of one command's values. It may wait for the disk.
+#[derive(Debug)]
+pub struct ValueCheck {
+    pub(super) store: Store,
+    pub(super) caller: Caller,
+    pub(super) proposal: Proposal,
+    pub(super) result: Weak<CheckResult>,
+}
+
+impl ValueCheck {
+    /// Does the work. The service takes the result in the next turn.
+    pub fn run(self) {
+        let is_wanted = || self.result.strong_count() > 0;
+        let loaded = self.proposal.decode().map_or(Ok(()), |command| {
+            self.store.load_compared(&self.caller, &command.mutation, is_wanted)
+        });
+        self.result.upgrade().inspect(|result| _ = result.set(loaded));
+    }
+}

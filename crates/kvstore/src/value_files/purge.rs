@@ -1,0 +1,39 @@
+//! The start of a purge: finds the files that may have data which the store no longer has. The
+//! garbage collection then replaces these *stale* files, together with their dictionaries.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use super::ValueFiles;
+use super::value::StoredValue;
+
+impl ValueFiles {
+    /// Marks the stale files if a purge was requested. `values` are those of the next checkpoint.
+    pub(super) fn begin_purge<'a>(
+        &self,
+        checkpoint_bytes: u64,
+        values: impl Iterator<Item = &'a Arc<StoredValue>>,
+    ) {
+        let (mut pending_bytes, mut files) = (0, BTreeMap::new());
+        let examine = |value: &Arc<StoredValue>| match value.place() {
+            Some(place) => {
+                let (_, places) = files.entry(place.file.id()).or_insert((place.file, Vec::new()));
+                places.push((place.offset, place.bytes));
+            }
+            None => pending_bytes += value.pending().map_or(0, |piece| piece.len() as u64),
+        };
+        values.for_each(examine);
+        // An old view can keep a deleted value pending. No later file may get it.
+        if self.pending_bytes() > pending_bytes && self.flush_all(checkpoint_bytes).is_err() {
+            return self.attachments.request_purge();
+        }
+        self.attachments.mark_all_stale();
+        for (file, mut places) in files.into_values() {
+            places.sort_unstable();
+            places.dedup();
+            if file.has_only(places.iter().map(|(_, bytes)| u64::from(*bytes)).sum()) {
+                file.attachment().exempt_from_purge();
+            }
+        }
+    }
+}

@@ -1,0 +1,171 @@
+//! Requests that need a damaged value.
+
+use std::fs;
+
+use serde_json::json;
+use verify::cluster::eventually;
+use verify::http::base64;
+
+use super::{Filled, LIMIT, files_below, flip_bit, key, put_if, value};
+
+/// Damages a value in a server's oldest file, and returns the number of its key.
+fn damage_one_value(filled: &Filled, id: &str) -> u64 {
+    let path = filled.files(id, "data").remove(0);
+    flip_bit(&path, fs::metadata(&path).unwrap().len() as usize / 2);
+    let unreadable = filled.unreadable_keys(id, &filled.keys_at(filled.revision()));
+    assert_eq!(unreadable.len(), 1);
+    unreadable[0][2..].parse().unwrap()
+}
+
+fn wait_until_lost(filled: &Filled, key: &str) {
+    eventually("the repair to fail", LIMIT, || {
+        let (_, response) =
+            filled.gateway("s1").post("/v3/kv/range", &json!({ "key": base64(key) }));
+        response.to_string().contains("no member has supplied").then_some(())
+    });
+}
+
+#[test]
+fn a_single_server_refuses_only_what_needs_the_value_and_names_its_key() {
+    let mut filled = Filled::new(1);
+    let number = damage_one_value(&filled, "s1");
+    let (damaged, gateway) = (key(number), filled.gateway("s1"));
+    wait_until_lost(&filled, &damaged);
+    let (status, refusal) = gateway.post("/v3/kv/txn", &put_if((&damaged, &value(number)), "x"));
+    assert!(status != 200 && refusal["message"].as_str().unwrap().contains(&damaged), "{refusal}");
+    filled.write(&put_if((&key(number + 1), &value(number + 1)), "y"), "y", Some("done"));
+
+    filled
+        .cluster
+        .sh("kvctl status")
+        .expect_code(0)
+        .expect_output(&format!("damaged value: {damaged}"));
+    let health = filled.cluster.sh("kvctl health");
+    assert!(health.code != Some(0) && format!("{health:?}").contains(&damaged), "{health:?}");
+    let events = filled.cluster.server("s1").events();
+    eventually("a warning", LIMIT, || {
+        events.lines().iter().any(|it| it.contains(&damaged)).then_some(())
+    });
+    let (_, backup) = gateway.send("POST", "/v3/maintenance/snapshot", "", "{}").finish();
+    assert!(backup.contains("cannot read a stored value"), "{}", backup.lines().last().unwrap());
+
+    // The watch for the previous value ends, and another one on the same stream continues.
+    filled.set(&damaged, "new");
+    let watch = |prev_kv: bool| {
+        let (key, start) = (base64(&damaged), filled.revision());
+        json!({ "create_request": { "key": key, "start_revision": start, "prev_kv": prev_kv } })
+    };
+    let mut stream = gateway.stream("/v3/watch", "", &watch(true));
+    let cancelled = [stream.next().unwrap(), stream.next().unwrap()][1]["result"].take();
+    assert!(cancelled["cancel_reason"].as_str().unwrap().contains(&damaged), "{cancelled}");
+    stream.write(&watch(false).to_string());
+    assert!([stream.next().unwrap(), stream.next().unwrap()][1]["result"]["events"].is_array());
+
+    gateway.call("/v3/kv/compaction", &json!({ "revision": filled.revision() }));
+    eventually("a healthy server", LIMIT, || {
+        (filled.cluster.sh("kvctl health").code == Some(0)).then_some(())
+    });
+    filled.cluster.server_mut("s1").kill();
+    filled.cluster.start("s1");
+    filled.wait_for_all_values("s1");
+}
+
+#[test]
+fn only_users_who_may_read_a_damaged_key_learn_its_name() {
+    let filled = Filled::new(1);
+    for line in [
+        "kvctl user add root:secret",
+        "kvctl user add guest:secret",
+        "kvctl user grant-role root root",
+        "kvctl auth enable",
+    ] {
+        filled.cluster.sh(line).expect_code(0);
+    }
+    let path = filled.files("s1", "data").remove(0);
+    fs::remove_file(path).unwrap();
+    let run = |user: &str, command: &str| {
+        filled.cluster.sh(&format!("kvctl --user {user}:secret {command}"))
+    };
+    assert_ne!(run("root", "get k/000").code, Some(0));
+    run("root", "status").expect_output("k/000");
+    let shown = run("guest", "status -o json").expect_output("damaged_values");
+    assert!(!shown.stdout.contains("k/0"), "{}", shown.stdout);
+    let events = filled.cluster.server("s1").events();
+    eventually("a warning", LIMIT, || {
+        events.lines().iter().any(|it| it.contains("no reachable")).then_some(())
+    });
+    assert!(!events.lines().iter().any(|line| line.contains("k/0")));
+}
+
+#[test]
+fn a_salvage_stops_at_a_comparison_that_it_cannot_decide() {
+    let mut filled = Filled::new(1);
+    let intact_revision = filled.revision();
+    filled.write(&put_if((&key(0), &value(0)), "x"), "x", Some("done"));
+    filled.set(&key(0), "later");
+    filled.cluster.server_mut("s1").kill();
+    fs::remove_file(filled.files("s1", "data").remove(0)).unwrap();
+    let checkpoint = filled.files("s1", "own").pop().unwrap();
+    let shown = filled.cluster.sh(&format!("kvctl snapshot show {}", checkpoint.display()));
+    assert!(shown.expect_text(10, &key(0)).stdout.contains(&value(500)));
+    let data = filled.cluster.server("s1").data().to_owned();
+    let contents = || {
+        Vec::from_iter(
+            ["log", "snapshots"]
+                .into_iter()
+                .flat_map(|it| files_below(&data.join(it)))
+                .map(|it| fs::read(it).unwrap()),
+        )
+    };
+    let before = contents();
+
+    let verified = filled.cluster.sh("kvctl wal verify --data s1").expect_code(10);
+    let report = filled.recover_as_printed(&verified.stderr).expect_code(0).json();
+    assert!(before == contents());
+    let (revision, lost) = filled.check_recovery(&report);
+    assert_eq!((revision, &lost[0]), (intact_revision, &key(0)));
+}
+
+#[test]
+fn a_damaged_dictionary_or_checkpoint_of_a_single_server_costs_nothing() {
+    let mut filled = Filled::new(1);
+    filled.cluster.server_mut("s1").stop();
+    let files = filled.files("s1", "data");
+    flip_bit(&files[0], 30);
+    let mut bytes = fs::read(&files[1]).unwrap();
+    bytes[..1000].fill(0);
+    fs::write(&files[1], bytes).unwrap();
+    flip_bit(&filled.files("s1", "own").pop().unwrap(), 500);
+    filled.cluster.sh("kvctl wal verify --data s1").expect_code(10);
+
+    filled.cluster.start("s1");
+    filled.gateway("s1").wait_until_healthy();
+    assert_eq!(filled.unreadable_keys("s1", &filled.keys_at(filled.revision())), [""; 0]);
+    filled.cluster.server("s1").events().wait_for_event("snapshot", LIMIT);
+    filled.cluster.server_mut("s1").stop();
+    filled.cluster.sh("kvctl wal verify --data s1").expect_code(0);
+}
+
+#[test]
+fn a_leader_repairs_the_value_that_a_transaction_compares() {
+    let mut filled = Filled::new(3);
+    let leader = filled.cluster.leader();
+    fs::remove_file(filled.files(&leader, "data").remove(0)).unwrap();
+    filled.write(&put_if((&key(0), &value(0)), "x"), "x", Some("done"));
+    filled.wait_for_all_values(&leader);
+}
+
+#[test]
+fn two_members_that_have_each_lost_a_file_repair_each_other() {
+    let mut filled = Filled::new(3);
+    filled.cluster.server_mut("s3").stop();
+    filled.gateway("s1").wait_until_healthy();
+    filled.set("late", "1");
+    filled.cluster.kill_all();
+    fs::remove_file(filled.files("s1", "data").remove(0)).unwrap();
+    fs::remove_file(filled.files("s2", "data").remove(3)).unwrap();
+    filled.cluster.start("s1");
+    filled.cluster.start("s2");
+    filled.wait_for_all_values("s1");
+    filled.wait_for_all_values("s2");
+}
