@@ -191,6 +191,14 @@ stage_robustness() {
         -duration 0 -seed "$PROPTEST_RNG_SEED"
 }
 
+# Damages stopped servers in 150 ways, and fills disks of 500 MiB with 30 bursts.
+stage_faults() {
+    [ "$(id -u)" = 0 ] || skip "needs root"
+    FAULT_SEEDS=0..100 cargo_test --test servers -- damage::seeded::a_damaged_single
+    FAULT_SEEDS=0..50 cargo_test --test servers -- damage::seeded::a_damaged_member
+    FAULT_SEEDS=0..30 cargo_test --test system -- --test-threads 1 bursts::
+}
+
 # Backs up to MinIO while it is down for a minute, returns errors and lists in pages.
 stage_backup_minio() {
     local programs

@@ -16,7 +16,7 @@ use crate::http_cluster::PROGRAM as KVCTL;
 use writer::while_writing;
 
 /// Sections whose steps cannot be run as they are written, and the suites that cover them.
-const COVERED_ELSEWHERE: [(&str, &str); 8] = [
+const COVERED_ELSEWHERE: [(&str, &str); 9] = [
     ("Back up continuously", "tests/servers/backup/archive.rs"),
     ("Extract a moment", "tests/servers/backup/archive.rs"),
     ("Undo a mistake", "tests/servers/backup/revert.rs"),
@@ -24,6 +24,7 @@ const COVERED_ELSEWHERE: [(&str, &str); 8] = [
     ("Data mismatch", "tests/servers/mismatch.rs"),
     ("Hold the feature level", "tests/harness/compat/rollback.rs"),
     ("Downgrade", "tests/servers/backup/export_import.rs"),
+    ("Erase a value", "tests/servers/purge.rs"),
     ("Inspect and repair a log", "tests/servers/wal_tools.rs"),
 ];
 

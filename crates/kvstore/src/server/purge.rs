@@ -17,6 +17,9 @@ const MARKER: &str = "purge.requested";
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
+/// After a restart, the status must soon show that the purge has not finished.
+const RESUME_INTERVAL: Duration = Duration::from_millis(20);
+
 fn marker(local: &LocalMember) -> PathBuf {
     local.settings.state.join(MARKER)
 }
@@ -34,17 +37,17 @@ pub(super) async fn run(server: SharedServer) {
     let path = marker(&server.borrow().local);
     let (mut is_interrupted, mut was_running) = (path.exists(), false);
     loop {
-        sleep(CHECK_INTERVAL).await;
+        sleep(if is_interrupted { RESUME_INTERVAL } else { CHECK_INTERVAL }).await;
         let server = &mut *server.borrow_mut();
         let Some(replica) = server.local.replica_mut() else { continue };
-        // The state must have the compaction that preceded the request.
-        if is_interrupted && has_applied_own_term(replica.node()) {
-            is_interrupted = false;
+        // The request is repeated until the state has the compaction that preceded it.
+        if is_interrupted {
+            is_interrupted = !has_applied_own_term(replica.node());
             replica.purge();
         }
         let is_running = replica.purge_status().is_some();
-        if std::mem::replace(&mut was_running, is_running) && !is_running && !is_interrupted {
-            let _ = fs::remove_file(&path);
+        let had_marker = !is_running && fs::remove_file(&path).is_ok();
+        if (std::mem::replace(&mut was_running, is_running) || had_marker) && !is_running {
             let text = "removed the deleted and compacted data from this server's files";
             server.events.log(Record::new(Level::Info, "purged", text));
         }
