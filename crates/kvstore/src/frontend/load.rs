@@ -7,7 +7,7 @@ use tokio::time::timeout;
 use super::handle::Handle;
 use super::pool::WorkerPool;
 use crate::service::{ErrorKind, ServiceError, ValueCheck};
-use crate::store::{HasValues, LoadError, Unloaded};
+use crate::store::{HasValues, Unloaded};
 
 /// A request or a watch hub waits for its values at most this long.
 const WAIT_MAX: Duration = Duration::from_secs(30);
@@ -41,19 +41,5 @@ impl WorkerPool {
     /// Runs a check of the service on the threads that load values.
     pub(crate) async fn run_check(&self, check: ValueCheck) {
         self.handle().loads().run(move || check.run()).await;
-    }
-}
-
-impl From<LoadError> for ServiceError {
-    fn from(error: LoadError) -> ServiceError {
-        // Clients retry the first kind, which gives the repair time.
-        let (kind, advice) = match error.is_lost() {
-            false => (ErrorKind::NotReady, "; use another server"),
-            true => (
-                ErrorKind::Internal,
-                "\nno member has supplied an intact copy; see `kvctl help recovery`",
-            ),
-        };
-        ServiceError::not_applied(kind, format!("{error} ({}){advice}", error.version()))
     }
 }

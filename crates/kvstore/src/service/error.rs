@@ -5,6 +5,7 @@ use std::ops::Deref;
 
 use serde::{Deserialize, Serialize};
 
+use crate::store::LoadError;
 use crate::store::auth::AuthError;
 use crate::store::command::Invalid;
 use crate::wire::response::{LeaderHint, ServerState};
@@ -191,6 +192,20 @@ impl From<AuthError> for ServiceError {
         let effect =
             if error == AuthError::RetryDenied { Effect::Unknown } else { Effect::NotApplied };
         ServiceError::new(ErrorKind::Auth(error), effect, error.to_string())
+    }
+}
+
+impl From<LoadError> for ServiceError {
+    fn from(error: LoadError) -> ServiceError {
+        // Clients retry the first kind, which gives the repair time.
+        let (kind, advice) = match error.is_lost() {
+            false => (ErrorKind::NotReady, "; use another server"),
+            true => (
+                ErrorKind::Internal,
+                "\nno member has supplied an intact copy; see `kvctl help recovery`",
+            ),
+        };
+        ServiceError::not_applied(kind, format!("{error} ({}){advice}", error.version()))
     }
 }
 
