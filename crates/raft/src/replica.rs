@@ -154,7 +154,8 @@ impl<M: StateMachine> Replica<M> {
             return Err(RestoreError::OtherMember { found, found_boot, wanted, boot: config.boot });
         }
         config.command_bytes_max = config.command_bytes_max.min(log.command_bytes_max());
-        let snapshots = Snapshots::new(snapshots, config.heartbeat_ticks);
+        let mut snapshots = Snapshots::new(snapshots, config.heartbeat_ticks);
+        snapshots.space.count_unapplied(state.last.index, log.replay_bytes);
         let mut node = Node::restore(config, state, seed)?;
         snapshots.store.mended.into_iter().for_each(|it| node.on_snapshot_damaged(it));
         node.set_earlier_terms_reserve(log.reserve_for_earlier_terms());
@@ -394,7 +395,7 @@ impl<M: StateMachine> Replica<M> {
             self.on_disk(|log| log.compact(index))?;
         }
         if let Some(append) = append {
-            self.snapshots.space.on_append(&append);
+            self.promise_space(&append);
             self.on_disk(|log| log.submit_verified(append))?;
         }
         // What a write has taken is told with it, from when it was handed in.

@@ -308,3 +308,15 @@ fn put(key: &str, number: u64) -> Bytes {
     let (key, value, condition) = (key.as_bytes(), &value(number), Condition::None);
     Command { session: None, operation: Operation::Set { key, value, condition } }.to_bytes()
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn deletes_free_the_disks_of_many_seeds() {
+        let failure = |seed| Some((seed, Cluster::new(seed).run().err()?));
+        let failures = Vec::from_iter(sweep::fault_seeds(0..4).filter_map(failure));
+        assert_eq!(failures.first(), None, "{} seeds fail", failures.len());
+    }
+}

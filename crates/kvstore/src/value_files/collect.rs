@@ -203,11 +203,7 @@ impl ValueFiles {
             return Ok(());
         }
         let content = encode(batch)?;
-        let needed = content.bytes.len() as u64;
-        if self.attachments.spare_bytes(checkpoint_bytes) < needed {
-            return Err(io::ErrorKind::StorageFull.into());
-        }
-        let bytes = self.write(&content, batch, checkpoint_bytes)?;
+        let bytes = self.write(&content, batch, Some(checkpoint_bytes))?;
         self.counters.collected_bytes.fetch_add(bytes, Relaxed);
         Ok(())
     }

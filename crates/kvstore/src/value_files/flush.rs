@@ -16,9 +16,6 @@ const PENDING_FILES_MAX: u64 = 3;
 /// small store therefore has no value files.
 const SMALL_FILE_DIVISOR: u64 = 8;
 
-/// For a flush that must not use the space that is reserved for the next checkpoint.
-const WHOLE_RESERVE: u64 = u64::MAX;
-
 /// Values with their pieces. A value without a piece gets the place of the one before it.
 pub(super) type Batch = Vec<(Arc<StoredValue>, Option<Arc<[u8]>>)>;
 
@@ -92,7 +89,7 @@ impl ValueFiles {
         let _others = self.writing.write();
         // The queue is written from its oldest value on.
         (0..=self.pending_bytes() / self.options.file_bytes)
-            .try_for_each(|_| self.write_oldest(checkpoint_bytes))
+            .try_for_each(|_| self.write_oldest(Some(checkpoint_bytes)))
     }
 
     /// Drops the entries of dead values. Neither a flush nor an eviction may ever reach them.
@@ -114,7 +111,8 @@ impl ValueFiles {
     /// # Errors
     /// The disk is full or has failed. The values are then still pending.
     pub fn flush(&self) -> io::Result<()> {
-        self.flush_before(WHOLE_RESERVE)
+        let _shared = self.writing.read();
+        self.write_oldest(None)
     }
 
     /// Like [`flush`](Self::flush). On a full disk it uses the reserve, apart from what the next
@@ -122,10 +120,10 @@ impl ValueFiles {
     /// in that checkpoint and in the one that replaces it.
     pub(crate) fn flush_before(&self, checkpoint_bytes: u64) -> io::Result<()> {
         let _shared = self.writing.read();
-        self.write_oldest(checkpoint_bytes)
+        self.write_oldest(Some(checkpoint_bytes))
     }
 
-    fn write_oldest(&self, checkpoint_bytes: u64) -> io::Result<()> {
+    fn write_oldest(&self, checkpoint_bytes: Option<u64>) -> io::Result<()> {
         let batch = self.take_batch();
         if batch.is_empty() {
             return Ok(());
@@ -166,13 +164,17 @@ impl ValueFiles {
     }
 
     /// Writes the file of a batch, and moves the values there. Returns the size of the file.
+    /// It may use the reserve only if it knows the size of the next checkpoint.
     pub(super) fn write(
         &self,
         content: &Content,
         batch: &Batch,
-        checkpoint_bytes: u64,
+        checkpoint_bytes: Option<u64>,
     ) -> io::Result<u64> {
-        let attachment = self.attachments.add_using_reserve(&content.bytes, checkpoint_bytes)?;
+        let attachment = match checkpoint_bytes {
+            Some(bytes) => self.attachments.add_using_reserve(&content.bytes, bytes)?,
+            None => self.attachments.add(&content.bytes)?,
+        };
         let mut file = Arc::new(ValueFile::new(attachment, content.header_bytes));
         self.update_files(|files| {
             // Equal content is the same attachment, whose live bytes must be counted in one place.

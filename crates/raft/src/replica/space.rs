@@ -68,8 +68,8 @@ pub(super) struct SpaceMonitor {
     /// copy of the directory it may take no space.
     was_reserved: bool,
     early: EarlySnapshots,
-    /// The disk could fill before the next look, so each turn looks at it.
-    is_scarce: bool,
+    /// The disk cannot fill before the next look. Otherwise each turn looks at it.
+    is_plentiful: bool,
     /// The size of the snapshot that the newest one has replaced, until it is removed.
     replaced_bytes: u64,
     /// The last index and the size of each append that is not applied completely, and their sum.
@@ -110,7 +110,7 @@ impl SpaceMonitor {
     }
 
     /// Counts entries until they are applied.
-    pub(super) fn on_append(&mut self, append: &Append) {
+    fn on_append(&mut self, append: &Append) {
         let kept = append.reset.map(|_| Index(0)).or(append.truncate_after);
         while let Some((_, bytes)) =
             self.unapplied.pop_back_if(|(last, _)| kept.is_some_and(|kept| *last > kept))
@@ -118,10 +118,13 @@ impl SpaceMonitor {
             self.unapplied_bytes -= bytes;
         }
         if let Some(last) = append.entries.last() {
-            let bytes = append.entries.bytes();
-            self.unapplied.push_back((last.index, bytes));
-            self.unapplied_bytes += bytes;
+            self.count_unapplied(last.index, append.entries.bytes());
         }
+    }
+
+    pub(super) fn count_unapplied(&mut self, last: Index, bytes: u64) {
+        self.unapplied.push_back((last, bytes));
+        self.unapplied_bytes += bytes;
     }
 
     /// The size of the entries after `applied`, or a little more.
@@ -203,7 +206,7 @@ impl<M: StateMachine> Replica<M> {
 
     /// The space beyond that, if it is scarce and the state machine has attachments.
     fn unpromised_bytes(&mut self) -> Option<u64> {
-        if !self.snapshots.space.is_scarce || self.working_bytes() == 0 {
+        if self.snapshots.space.is_plentiful || self.working_bytes() == 0 {
             return None;
         }
         let (store, space) = (&self.snapshots.store, &self.snapshots.space);
@@ -211,12 +214,24 @@ impl<M: StateMachine> Replica<M> {
         Some(all.saturating_sub(self.promised_bytes()))
     }
 
+    /// Must precede the write of these entries, which may make the log allocate a segment.
+    pub(super) fn promise_space(&mut self, append: &Append) {
+        self.snapshots.space.on_append(append);
+        self.limit_log();
+    }
+
+    /// Returns the unpromised space.
+    fn limit_log(&mut self) -> Option<u64> {
+        let unpromised = self.unpromised_bytes();
+        self.log.may_grow = unpromised.is_none_or(|bytes| bytes >= self.log.segment_bytes());
+        unpromised
+    }
+
     /// Tells the node what the disk can take. Where the next snapshot may not fit, a leader accepts
     /// only commands that make the state smaller: without a snapshot the log could never be
     /// shortened.
     pub(super) fn update_free_bytes(&mut self) {
-        let (unpromised, segment) = (self.unpromised_bytes(), self.log.segment_bytes());
-        self.log.may_grow = unpromised.is_none_or(|bytes| bytes >= segment);
+        let (unpromised, segment) = (self.limit_log(), self.log.segment_bytes());
         let (room, kept) = self.on_disk(|log| (log.free_bytes(), log.kept()));
         let mut reserve = kept.unwrap_or(DeleteReserve { as_leader: 0, as_follower: 0 });
         if let Some(bytes) = unpromised {
@@ -249,7 +264,8 @@ impl<M: StateMachine> Replica<M> {
             (self.promised_bytes(), needed.saturating_sub(self.working_bytes()));
         let all = free.saturating_add(reserved);
         let space = &mut self.snapshots.space;
-        space.is_scarce = all.saturating_sub(promised) / SCARCE_SEGMENTS < self.log.segment_bytes();
+        space.is_plentiful =
+            all.saturating_sub(promised) / SCARCE_SEGMENTS >= self.log.segment_bytes();
         // Until old snapshots are removed, a lack of space may be over in a moment.
         let was_enough = space.seen.is_none_or(|seen| seen.shortage.is_none());
         let is_passing = space.is_unsettled && was_enough && seen.shortage.is_some();

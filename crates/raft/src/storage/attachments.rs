@@ -174,6 +174,9 @@ impl Attachments {
     /// # Errors
     /// As for `add`.
     pub fn add_using_reserve(&self, content: &[u8], state_bytes: u64) -> io::Result<Attachment> {
+        if self.spare_bytes(state_bytes) < content.len() as u64 {
+            return Err(io::ErrorKind::StorageFull.into());
+        }
         match self.add(content) {
             Err(error) if is_no_space(&error) => {}
             added => return added,

@@ -2,7 +2,6 @@
 //! truncation and entries in one write.
 
 use std::collections::VecDeque;
-use std::io;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -10,6 +9,7 @@ use wal::Disk;
 
 use super::entry::{from_position, from_wal, to_position, to_wal};
 use super::hard_state::{decode_hard_state, encode_hard_state};
+pub use super::log_error::LogError;
 use super::log_io::{Flusher, LogIo, TimedFlush, WriteMode};
 use super::segment_prealloc::{Backoff, JobThread};
 use super::snapshot_store::SnapshotOptions;
@@ -78,68 +78,6 @@ pub enum Preallocation {
     Thread,
 }
 
-/// Why the log cannot be used. Every such error ends the server: what the disk holds is no longer
-/// known.
-#[derive(Debug, thiserror::Error)]
-pub enum LogError {
-    /// It could not be made.
-    #[error(transparent)]
-    Create(#[from] wal::CreateError),
-    /// It could not be opened.
-    #[error(transparent)]
-    Open(#[from] wal::OpenError),
-    /// An append was not possible.
-    #[error(transparent)]
-    Append(#[from] wal::AppendError),
-    /// A write or a sync failed.
-    #[error(transparent)]
-    Write(#[from] wal::WalError),
-    /// Entries could not be read back.
-    #[error(transparent)]
-    Read(#[from] wal::ReadError),
-    /// Damaged entries could not be put back.
-    #[error(transparent)]
-    Repair(#[from] wal::RepairError),
-    /// Entries could not be read back, nor could it be noted where.
-    #[error("{cause}; recording this for the next start also failed: {source}")]
-    NotNoted {
-        /// What ended the server.
-        cause: Box<LogError>,
-        /// Why it could not be noted.
-        source: io::Error,
-    },
-    /// The log is whole, but what it says makes no sense.
-    #[error("the log has valid checksums but invalid content: {0}")]
-    InvalidContent(String),
-}
-
-impl LogError {
-    /// Whether this is damage to the data, rather than a failure of the machine.
-    #[must_use]
-    pub fn is_damage(&self) -> bool {
-        match self {
-            LogError::Open(error) => error.is_damage(),
-            LogError::InvalidContent(_) | LogError::Read(_) => true,
-            LogError::NotNoted { cause, .. } => cause.is_damage(),
-            LogError::Repair(error) => matches!(error, wal::RepairError::Read(_)),
-            LogError::Create(_) | LogError::Append(_) | LogError::Write(_) => false,
-        }
-    }
-}
-
-impl LogError {
-    /// The segment that could not be read, or written over where it was damaged.
-    fn segment(&self) -> Option<u64> {
-        match self {
-            LogError::Read(error) | LogError::Repair(wal::RepairError::Read(error)) => {
-                error.segment()
-            }
-            LogError::Repair(wal::RepairError::Poisoned(failure)) => failure.segment(),
-            _ => None,
-        }
-    }
-}
-
 /// What a start found, for the people who watch.
 #[derive(Clone, Debug)]
 pub struct LogFindings {
@@ -186,6 +124,8 @@ pub struct LogStore {
     pub(crate) write_time: Option<Duration>,
     /// The size of all entries that were passed to the log since it was opened.
     pub(crate) written_bytes: u64,
+    /// The size of the entries that the log had after the snapshot at the start.
+    pub(crate) replay_bytes: u64,
     /// What the flusher is writing.
     flushing: Vec<Ticket>,
     /// What was submitted while it was writing, and what its entries count for.
@@ -286,6 +226,7 @@ impl LogStore {
             UnreadableSegments::Segments(segments) => check.suspects = segments,
             UnreadableSegments::All => check.verify_from = 0,
         }
+        let has_room = disk.room().is_ok_and(|room| room / 4 >= options.wal.segment_bytes);
         let (wal, recovery) = wal::Wal::open(disk, options.wal.clone(), check)?;
         let mut store = Self {
             wal,
@@ -300,6 +241,7 @@ impl LogStore {
             flusher: Flusher::start(&options.log_io),
             write_time: None,
             written_bytes: 0,
+            replay_bytes: 0,
             flushing: Vec::new(),
             queue: VecDeque::new(),
             queued_bytes: 0,
@@ -317,7 +259,10 @@ impl LogStore {
             },
             discarded: None,
         };
-        store.preallocate_next()?;
+        // Otherwise the replica first decides whether its next snapshot needs that space.
+        if has_room {
+            store.preallocate_next()?;
+        }
         Ok((store, findings))
     }
 
@@ -382,6 +327,7 @@ impl LogStore {
                 }
                 next = entry.index.next();
                 recent_bytes += entry.bytes();
+                self.replay_bytes += entry.bytes();
                 recent.push_back(entry);
                 while recent_bytes > recent_bytes_max {
                     let Some(oldest) = recent.pop_front() else { break };

@@ -33,6 +33,7 @@ mod founded_at;
 mod hard_state;
 mod identity;
 mod inspect;
+mod log_error;
 mod log_io;
 mod log_store;
 mod peer_epochs;

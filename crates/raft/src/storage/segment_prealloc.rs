@@ -40,7 +40,9 @@ impl LogStore {
     /// then.
     pub fn free_bytes(&mut self) -> u64 {
         let reserve = self.reserve();
-        let wanted = reserve + self.options.record_bytes_max + Entry::OVERHEAD_BYTES;
+        // Space that the next snapshot needs is taken only if not even deletes would fit otherwise.
+        let record_bytes = if self.may_grow { self.options.record_bytes_max } else { reserve / 4 };
+        let wanted = reserve + record_bytes + Entry::OVERHEAD_BYTES;
         let wanted = wanted.min(self.options.batch_bytes_max);
         if self.fatal_error.is_none() && self.wal.prepared_bytes() < wanted {
             self.fatal_error = self.await_next_segment(wanted).err();

@@ -137,6 +137,10 @@ impl Node {
     pub(in crate::node) fn on_no_space(&mut self, bytes: u64) {
         if self.refused_proposal_bytes.replace(bytes).is_none() {
             self.transfer_for_space();
+        } else if let Role::Leader(leader) = &mut self.role {
+            // It was elected although it lacks space, and the others may have some by now.
+            let pause = self.config.election_ticks_max.saturating_mul(YIELD_TIMEOUTS);
+            leader.retry_transfer_in.get_or_insert(pause);
         }
     }
 
