@@ -95,6 +95,7 @@ impl ServerDetails {
                 format!("{} of value files left", output::size(details.purge_bytes_left))
             }
             "log" => "waiting until no follower or backup needs the old log".to_owned(),
+            "damaged_values" => "waiting for the repair or compaction of damaged values".to_owned(),
             _ => "removing old files".to_owned(),
         };
         Some(format!("is purging deleted data: {step}"))

@@ -213,7 +213,8 @@ struct NotNeeded(String);
 
 impl Answer for NotNeeded {
     fn text(&self, out: &mut dyn Write) -> io::Result<()> {
-        writeln!(out, "nothing to recover: {}; start the server normally", self.0)
+        writeln!(out, "nothing to recover: {}; start the server normally", self.0)?;
+        writeln!(out, "If an older version of a key is damaged, compact the history afterwards.")
     }
 
     fn json(&self) -> Value {

@@ -98,7 +98,9 @@ impl Answer for RecoveryResult {
     fn text(&self, out: &mut dyn Write) -> io::Result<()> {
         let RecoveryReport { server, address, .. } = &self.report;
         lines(&self.report, &self.salvaged).iter().try_for_each(|line| writeln!(out, "{line}"))?;
-        writeln!(out, "backup     the previous data is kept in {}", self.report.old_path)?;
+        let RecoveryReport { old_path, new_path, .. } = &self.report;
+        writeln!(out, "backup     the previous data is kept in log and snapshots of {old_path}")?;
+        writeln!(out, "new data   {new_path}")?;
         writeln!(
             out,
             "\n{} is now a single-member cluster. Start it as usual, then add the other servers:",

@@ -186,7 +186,7 @@ pub(crate) fn explain(error: ServeError, data: &Path, id: &str) -> Failure {
     let failure = Failure::from(error);
     match failure.exit() {
         _ if is_unreadable => failure
-            .hint("start the server again, so that it gets a snapshot from the other servers")
+            .hint("if it has other members, start the server again so that it gets their snapshot")
             .salvage_hint(data),
         Exit::Damaged if is_lost => what_to_do(failure, data).way_back(id),
         Exit::Damaged => what_to_do(failure, data),

@@ -92,6 +92,7 @@ impl Verified {
             let (kind, remark) = match role {
                 FileRole::Snapshot => ("lost_snapshot", ""),
                 FileRole::Mendable => ("mendable", "; the next start repairs it"),
+                FileRole::Parity => ("mendable", "; the next snapshot replaces it"),
                 FileRole::Attachment => ("lost_values", ""),
             };
             self.note_damage(kind, path, format!("{path}: {what}{remark}"));

@@ -6,12 +6,14 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use raft::replica::PurgeStep;
+use tokio::task::spawn_blocking;
 use tokio::time::sleep;
 
 use super::events::{Level, Record};
 use super::local::LocalMember;
 use super::state::SharedServer;
 use crate::leader::maintenance::has_applied_own_term;
+use crate::store::FeatureLevel;
 
 const MARKER: &str = "purge.requested";
 
@@ -29,7 +31,10 @@ pub(super) fn request(local: &mut LocalMember) {
     let Some(replica) = local.replica_mut() else { return };
     replica.purge();
     // Without the marker, the purge still runs until the server stops.
-    let _ = File::create(path);
+    if let Ok(file) = File::create(&path) {
+        let directory = local.settings.state.clone();
+        spawn_blocking(move || file.sync_all().and_then(|()| File::open(directory)?.sync_all()));
+    }
 }
 
 /// Resumes an interrupted purge, and reports the end of each one.
@@ -48,10 +53,19 @@ pub(super) async fn run(server: SharedServer) {
         let is_running = replica.purge_status().is_some();
         let had_marker = !is_running && fs::remove_file(&path).is_ok();
         if (std::mem::replace(&mut was_running, is_running) || had_marker) && !is_running {
-            let text = "removed the deleted and compacted data from this server's files";
-            server.events.log(Record::new(Level::Info, "purged", text));
+            server.events.log(Record::new(Level::Info, "purged", result_text(&server.local)));
         }
     }
+}
+
+fn result_text(local: &LocalMember) -> String {
+    let is_complete = local.store().is_some_and(|store| store.level() >= FeatureLevel::PURGE);
+    let rest = "; below feature level 5, the values that the compacted revision replaced remain";
+    format!(
+        "removed the deleted and compacted data from the files that this server uses, but not from \
+         backups or from the files that a recovery or a takeover has kept{}",
+        if is_complete { "" } else { rest }
+    )
 }
 
 /// The name of a step in reports. These names are stable.
@@ -62,5 +76,6 @@ pub(super) fn step_name(step: PurgeStep) -> &'static str {
         PurgeStep::Attachments => "value_files",
         PurgeStep::Log => "log",
         PurgeStep::Removal => "removal",
+        PurgeStep::Damaged => "damaged_values",
     }
 }

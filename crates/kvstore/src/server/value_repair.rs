@@ -37,11 +37,11 @@ pub(super) async fn scrub(server: SharedServer) {
         let next = files.and_then(|files| files.file_after(previous));
         previous = next.as_ref().map(Attachment::id);
         let seconds = next.as_ref().map_or(0, Attachment::bytes) / rate;
-        if let Some(file) = next
+        if let Some(file) = next.filter(|file| !file.is_damaged())
             && let Ok(Err(error)) = spawn_blocking(move || file.verify()).await
             && !is_exhaustion(&error)
         {
-            let text = format!("a value file is damaged, and will be replaced: {error}");
+            let text = format!("a value file is damaged; its readable values are moved: {error}");
             server.borrow().events.warn("value-damaged", text);
         }
         sleep(SCRUB_PAUSE_MIN.max(Duration::from_secs(seconds))).await;

@@ -16,8 +16,9 @@ use super::table::Pending;
 use super::value_check::ValueCheck;
 use crate::machine::background::INLINE_WORK_MAX;
 use crate::store::SessionTag;
+use crate::store::damage::Cached;
 
-/// Whether a request may compare a value that is only on disk.
+/// Whether the result of a request may depend on a value that cannot be read.
 #[inline]
 pub(super) fn needs_check(host: &impl Host, request: &Request) -> bool {
     let Operation::Propose(proposal @ Proposal { needs_value_check: true, .. }) =
@@ -28,7 +29,13 @@ pub(super) fn needs_check(host: &impl Host, request: &Request) -> bool {
     let store = host.store().filter(|it| it.value_files().is_some_and(|it| it.file_bytes() > 0));
     store.and_then(|store| Some((store, proposal.decode()?))).is_some_and(|(store, command)| {
         store.work_of(&command.mutation, INLINE_WORK_MAX) > INLINE_WORK_MAX
+            || store.may_depend_on_damage(&command.mutation, cached(host))
     })
+}
+
+fn cached(host: &impl Host) -> Cached {
+    let has_others = host.node().is_some_and(|it| it.configuration().members().nth(1).is_some());
+    if has_others { Cached::Trust } else { Cached::Verify }
 }
 
 impl<R: Requester> Service<R> {
@@ -40,9 +47,10 @@ impl<R: Requester> Service<R> {
             return;
         };
         proposal.needs_value_check = false;
-        let (caller, proposal, result) = (caller.clone(), proposal.clone(), Arc::default());
-        host.run_check(ValueCheck { store, caller, proposal, result: Arc::downgrade(&result) });
-        self.waiting_for_values.push((key, result));
+        let (caller, proposal, shared) = (caller.clone(), proposal.clone(), Arc::default());
+        let (cached, result) = (cached(host), Arc::downgrade(&shared));
+        host.run_check(ValueCheck { store, caller, proposal, cached, result });
+        self.waiting_for_values.push((key, shared));
     }
 
     /// Continues the requests whose check has ended, and drops the abandoned ones.

@@ -199,7 +199,7 @@ impl From<LoadError> for ServiceError {
     fn from(error: LoadError) -> ServiceError {
         // Clients retry the first kind, which gives the repair time.
         let (kind, advice) = match error.is_lost() {
-            false => (ErrorKind::NotReady, "; use another server"),
+            false => (ErrorKind::NotReady, "; retry in a few seconds"),
             true => (
                 ErrorKind::Internal,
                 "\nno member has supplied an intact copy; see `kvctl help recovery`",

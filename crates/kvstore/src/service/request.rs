@@ -202,7 +202,7 @@ pub struct Proposal {
     kept_values: u32,
     /// The size of the parts that it joins.
     uploaded_bytes: u32,
-    /// It may compare values, and this server has not tried to load them yet.
+    /// It may compare or keep values, and this server has not tried to load them yet.
     pub(super) needs_value_check: bool,
     reads: Option<Box<[Keys]>>,
 }
@@ -216,14 +216,15 @@ impl Proposal {
     #[inline]
     fn valid(command: Bytes, level: FeatureLevel, mutation: &Mutation<'_>) -> Proposal {
         let small = |number: u64| u32::try_from(number).unwrap_or(u32::MAX);
+        let kept_values = small(mutation.kept_value_count() as u64);
         Proposal {
             command,
             session: None,
             level,
             set_count: small(mutation.set_count()),
-            kept_values: small(mutation.kept_value_count() as u64),
+            kept_values,
             uploaded_bytes: small(mutation.uploaded_bytes()),
-            needs_value_check: mutation.may_compare_values(),
+            needs_value_check: kept_values > 0 || mutation.may_compare_values(),
             reads: None,
         }
     }

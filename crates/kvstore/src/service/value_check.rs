@@ -4,6 +4,7 @@ use std::sync::{OnceLock, Weak};
 
 use super::request::Proposal;
 use crate::store::auth::Caller;
+use crate::store::damage::Cached;
 use crate::store::{LoadError, Store};
 
 /// Where a check leaves its result. The service drops it when the request has ended.
@@ -15,6 +16,7 @@ pub struct ValueCheck {
     pub(super) store: Store,
     pub(super) caller: Caller,
     pub(super) proposal: Proposal,
+    pub(super) cached: Cached,
     pub(super) result: Weak<CheckResult>,
 }
 
@@ -23,7 +25,7 @@ impl ValueCheck {
     pub fn run(self) {
         let is_wanted = || self.result.strong_count() > 0;
         let loaded = self.proposal.decode().map_or(Ok(()), |command| {
-            self.store.load_compared(&self.caller, &command.mutation, is_wanted)
+            self.store.load_compared(&self.caller, &command.mutation, self.cached, is_wanted)
         });
         self.result.upgrade().inspect(|result| _ = result.set(loaded));
     }

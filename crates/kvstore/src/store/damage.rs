@@ -4,10 +4,41 @@ use bytes::Bytes;
 
 use super::auth::{Caller, Need};
 use super::history::HistoryStart;
-use super::nested::SignedOperand;
+use super::nested::{SignedOperand, Step};
 use super::{Condition, Keys, LoadError, LogCommand, Mutation, Record, Store, TreePath};
 
+/// What the check of a command does with a compared value that is in the cache.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Cached {
+    /// If its file is damaged, a replay of the command gets the value from another member.
+    Trust,
+    /// There is no other member, so a replay needs the copy in the file.
+    Verify,
+}
+
 impl Store {
+    /// Whether a command may compare a value that a file has, or keep one that is known as damaged.
+    /// It takes little time, so it assumes the worst of a range.
+    pub(crate) fn may_depend_on_damage(&self, mutation: &Mutation<'_>, cached: Cached) -> bool {
+        let is_in_file = |keys: Keys| match keys {
+            Keys::Key(key) => {
+                self.keyspace.get(&key).and_then(Record::stored).is_some_and(|it| it.is_in_file())
+            }
+            _ => true,
+        };
+        cached == Cached::Verify && compared_keys(mutation).into_iter().any(is_in_file)
+            || self.unreadable_kept_values(mutation).next().is_some()
+    }
+
+    fn unreadable_kept_values(&self, mutation: &Mutation<'_>) -> impl Iterator<Item = &Record> {
+        let txn = if let Mutation::Txn(txn) = mutation { Some(&txn.tree) } else { None };
+        let kept = txn.into_iter().flat_map(|txn| txn.steps()).filter_map(|step| match step {
+            Step::Put { key, value: None, .. } => self.keyspace.get(key),
+            _ => None,
+        });
+        kept.filter(|record| Record::stored(record).is_some_and(|value| value.is_unreadable()))
+    }
+
     /// Loads every value that a command may compare. All branches count, because the writes in
     /// flight can change which of them runs. It stops early when `is_wanted` returns false.
     ///
@@ -16,6 +47,7 @@ impl Store {
         &self,
         caller: &Caller,
         mutation: &Mutation<'_>,
+        cached: Cached,
         is_wanted: impl Fn() -> bool,
     ) -> Result<(), LoadError> {
         if let Mutation::LargeTxn(large) = mutation {
@@ -23,19 +55,23 @@ impl Store {
             return self.load_compared(
                 caller,
                 &Mutation::Txn(Box::new(payload.txn.into())),
+                cached,
                 is_wanted,
             );
         }
         if self.authorize(caller, Need::Command(mutation, &[])).is_err() {
             return Ok(());
         }
+        // A put that keeps a lost value would be acknowledged, but could never be read.
+        self.unreadable_kept_values(mutation).try_for_each(|record| record.load().map(drop))?;
         for keys in compared_keys(mutation) {
-            let records = self.keyspace.range(&keys.to_range()).take_while(|_| is_wanted());
-            for record in records.filter(|record| record.is_on_disk()) {
-                match keys {
-                    Keys::Key(_) => record.load_and_cache()?,
-                    _ => record.load()?,
-                };
+            for record in self.keyspace.range(&keys.to_range()).take_while(|_| is_wanted()) {
+                match (record.is_on_disk(), &keys) {
+                    (true, Keys::Key(_)) => drop(record.load_and_cache()?),
+                    (true, _) => drop(record.load()?),
+                    (false, _) if cached == Cached::Verify => record.verify_file_copy()?,
+                    (false, _) => {}
+                }
             }
         }
         Ok(())

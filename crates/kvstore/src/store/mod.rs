@@ -47,7 +47,7 @@ pub(crate) mod cost;
 #[doc(hidden)]
 pub mod counts;
 #[cfg(feature = "service")]
-mod damage;
+pub(crate) mod damage;
 mod digest;
 #[cfg(feature = "service")]
 mod execute;

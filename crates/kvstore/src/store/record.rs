@@ -166,6 +166,12 @@ impl Record {
         value.load().map(LoadedRecord::of_piece).map_err(|error| LoadError::of(self, error))
     }
 
+    /// Fails if a restart could not load the value, although it may be cached now.
+    pub(super) fn verify_file_copy(&self) -> Result<(), LoadError> {
+        let verified = self.stored().map_or(Ok(()), |value| value.verify_file_copy());
+        verified.map_err(|error| LoadError::of(self, error))
+    }
+
     /// Announces a [`load`](Self::load), so that the disk can serve several at the same time.
     #[inline]
     pub(crate) fn read_ahead(&self) {

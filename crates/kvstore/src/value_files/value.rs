@@ -140,14 +140,28 @@ impl StoredValue {
             Err((Some(place), health)) => (place, health),
             Err((None, _)) => return Err(io::Error::other("the value has no place")),
         };
-        self.files.counters.file_reads.fetch_add(1, Relaxed);
-        let (piece, read) = self.new_piece(|value| place.file.read(&place, value, self.checksum));
+        let (piece, read) = self.read(&place);
         match &read {
             Ok(()) if health == Health::Intact => {}
             Ok(()) => self.with_state(|state| state.health = Health::Intact),
             Err(_) => self.on_read_error(&place),
         }
         read.map(|()| piece)
+    }
+
+    /// Checks the file's copy of a cached value. If it is damaged, so is the file from now on, and
+    /// the next checkpoint replaces it.
+    pub(crate) fn verify_file_copy(&self) -> io::Result<()> {
+        self.place().map_or(Ok(()), |place| self.read(&place).1)
+    }
+
+    pub(crate) fn is_in_file(&self) -> bool {
+        self.with_state(|state| state.place.is_some())
+    }
+
+    fn read(&self, place: &Place) -> (Arc<[u8]>, io::Result<()>) {
+        self.files.counters.file_reads.fetch_add(1, Relaxed);
+        self.new_piece(|value| place.file.read(place, value, self.checksum))
     }
 
     /// Lets the disk start to read the value, so that the loads of several values overlap.

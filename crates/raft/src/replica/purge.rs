@@ -37,6 +37,8 @@ pub enum PurgeStep {
     Log,
     /// It removes the last files.
     Removal,
+    /// All is done, except that damaged attachments remain. A new request starts over.
+    Damaged,
 }
 
 #[derive(Debug, Default)]
@@ -46,7 +48,7 @@ pub(super) struct Purge {
     run: Option<Run>,
 }
 
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, Default)]
 struct Run {
     /// The first segment that may stay, and the last entry before it.
     first_segment: u64,
@@ -54,6 +56,9 @@ struct Run {
     /// The last attempt to write a snapshot began during this run, and has succeeded.
     has_snapshot: bool,
     is_removing: bool,
+    /// Damaged attachments remained when the removal began, and whether it has ended since.
+    is_partial: bool,
+    has_removed: bool,
 }
 
 impl Purge {
@@ -72,7 +77,9 @@ impl Purge {
     }
 
     pub(super) fn on_removed(&mut self, result: &io::Result<()>) {
-        self.run.take_if(|run| std::mem::take(&mut run.is_removing) && result.is_ok());
+        let Some(run) = &mut self.run else { return };
+        run.has_removed |= std::mem::take(&mut run.is_removing) && result.is_ok();
+        self.run.take_if(|run| run.has_removed && !run.is_partial);
     }
 }
 
@@ -100,9 +107,11 @@ impl<M: StateMachine> Replica<M> {
         // Entries that were not committed may have been truncated.
         let is_covered = snapshot >= run.last_sealed.min(self.node.last().index);
         let is_unmarked = attachments.is_purge_requested() && self.working_bytes() > 0;
-        if !run.has_snapshot || !is_covered || is_unmarked {
+        if run.has_removed {
+            PurgeStep::Damaged
+        } else if !run.has_snapshot || !is_covered || is_unmarked {
             PurgeStep::Snapshot
-        } else if attachments.stale_bytes() > 0 {
+        } else if attachments.has_intact_stale() {
             PurgeStep::Attachments
         } else if !self.log.has_removed_before(run.first_segment) || self.offers_older_snapshot() {
             PurgeStep::Log
@@ -122,9 +131,15 @@ impl<M: StateMachine> Replica<M> {
     /// Must not be called while a snapshot is being written, whose state could precede the request.
     pub(super) fn continue_purge(&mut self) {
         let Some(run) = self.snapshots.purge.run else { return self.begin_purge() };
+        let is_partial = self.snapshots.store.attachments().stale_bytes() > 0;
+        if run.has_removed {
+            // Once the damaged attachments are replaced, another run removes their files.
+            self.snapshots.purge.is_requested |= !is_partial;
+            return self.begin_purge();
+        }
         self.node.release_log(run.last_sealed);
         if self.step_of(run) == PurgeStep::Removal && !run.is_removing {
-            self.snapshots.purge.run = Some(Run { is_removing: true, ..run });
+            self.snapshots.purge.run = Some(Run { is_removing: true, is_partial, ..run });
             self.snapshots.jobs.push_back(JobKind::FinishPurge(self.node.needed_snapshots()));
         }
     }
@@ -137,7 +152,7 @@ impl<M: StateMachine> Replica<M> {
         }
         let Some(first_segment) = self.log.seal_segment() else { return };
         let last_sealed = self.node.last().index;
-        let run = Run { first_segment, last_sealed, has_snapshot: false, is_removing: false };
+        let run = Run { first_segment, last_sealed, ..Run::default() };
         snapshots.purge = Purge { is_requested: false, run: Some(run) };
         snapshots.store.attachments().request_purge();
         snapshots.reclaim.iter_mut().for_each(|reclaim| reclaim.end_backoff());

@@ -240,6 +240,12 @@ impl<M: StateMachine> Replica<M> {
             reserve.as_leader = reserve.as_leader.max(room.saturating_sub(as_leader));
             reserve.as_follower = reserve.as_follower.max(room.saturating_sub(bytes));
         }
+        if !self.log.may_grow {
+            // A log that is filled completely allocates a segment, even from the promised space.
+            let last = self.log.last_resort_bytes();
+            reserve.as_leader = reserve.as_leader.max(3 * last);
+            reserve.as_follower = reserve.as_follower.max(2 * last);
+        }
         let is_short = self.snapshots.space.is_short();
         if is_short {
             reserve.as_leader = room;

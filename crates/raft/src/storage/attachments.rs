@@ -225,6 +225,12 @@ impl Attachments {
         self.0.stale_bytes.load(Relaxed)
     }
 
+    /// Whether the purge waits for an attachment that is not damaged.
+    pub(crate) fn has_intact_stale(&self) -> bool {
+        let is_awaited = |it: Attachment| it.is_stale() && !it.is_damaged();
+        self.0.lock().values().filter_map(Weak::upgrade).map(Attachment).any(is_awaited)
+    }
+
     /// Writes an attachment. It is durable, and was read back from the medium, when this returns.
     ///
     /// # Errors

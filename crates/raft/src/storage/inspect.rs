@@ -76,6 +76,8 @@ pub enum FileRole {
     Snapshot,
     /// A snapshot that its parity can restore.
     Mendable,
+    /// The parity of an intact snapshot.
+    Parity,
     /// An attachment of the usable snapshot.
     Attachment,
 }
@@ -175,7 +177,10 @@ impl DataDirReport {
         for stored in snapshots.list().map_err(io)?.into_iter().rev() {
             let path = disk.path(&stored.name());
             match snapshots.verify(stored) {
-                Ok(_) => {}
+                Ok(_) => health.damaged.extend(snapshots.damaged_parity(stored).map(|path| {
+                    let what = "it does not match its snapshot".to_owned();
+                    DamagedFile { path, what, role: FileRole::Parity }
+                })),
                 Err(SnapshotError::Damaged { path, what }) if snapshots.can_mend(stored) => {
                     health.damaged.push(DamagedFile { path, what, role: FileRole::Mendable });
                 }

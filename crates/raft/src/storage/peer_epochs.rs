@@ -176,6 +176,13 @@ impl PeerEpochs {
         !self.seen.is_empty()
     }
 
+    /// The same for a directory that must not be changed.
+    pub(super) fn has_peers_in(disk: &dyn Disk) -> bool {
+        let Ok(file) = disk.open(NAME) else { return false };
+        let mut slots = read_slots(file.as_ref()).into_iter().flatten();
+        slots.any(|(_, seen)| !seen.is_empty())
+    }
+
     /// How far the directory of a peer had come when that was last made durable here.
     #[must_use]
     pub fn recorded(&self, member: Member) -> Option<DirEpoch> {
@@ -327,12 +334,16 @@ fn find(disk: &dyn Disk) -> io::Result<Option<EpochsOnDisk>> {
     if file.len()? < 2 * SLOT_BYTES as u64 {
         file.set_len(2 * SLOT_BYTES as u64)?;
     }
-    let slots = SLOTS.map(|place| {
-        let mut slot = vec![0; SLOT_BYTES];
-        wal::disk::read_exact_at(file.as_ref(), &mut slot, place).ok()?;
-        decode(&slot)
-    });
+    let slots = read_slots(file.as_ref());
     Ok(Some(EpochsOnDisk { file, slots }))
+}
+
+fn read_slots(file: &dyn File) -> [Option<(u64, BTreeMap<Member, DirEpoch>)>; 2] {
+    SLOTS.map(|place| {
+        let mut slot = vec![0; SLOT_BYTES];
+        wal::disk::read_exact_at(file, &mut slot, place).ok()?;
+        decode(&slot)
+    })
 }
 
 /// Makes the file, durable with its name, so that no later write of it needs space.

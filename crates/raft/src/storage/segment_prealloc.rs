@@ -40,8 +40,8 @@ impl LogStore {
     /// then.
     pub fn free_bytes(&mut self) -> u64 {
         let reserve = self.reserve();
-        // Space that the next snapshot needs is taken only if not even deletes would fit otherwise.
-        let record_bytes = if self.may_grow { self.options.record_bytes_max } else { reserve / 4 };
+        let record_bytes =
+            if self.may_grow { self.options.record_bytes_max } else { self.last_resort_bytes() };
         let wanted = reserve + record_bytes + Entry::OVERHEAD_BYTES;
         let wanted = wanted.min(self.options.batch_bytes_max);
         if self.fatal_error.is_none() && self.wal.prepared_bytes() < wanted {
@@ -75,6 +75,12 @@ impl LogStore {
         let quarter = self.options.segment_bytes / 4;
         let keep = |bytes: u64| room.saturating_sub(left.saturating_sub(bytes));
         Some(DeleteReserve { as_leader: keep(3 * quarter), as_follower: keep(quarter) })
+    }
+
+    /// With less free space than this, not even deletes may fit. Only then does the log take space
+    /// that the next snapshot needs.
+    pub(crate) fn last_resort_bytes(&self) -> u64 {
+        self.reserve() / 4
     }
 
     /// What a segment takes on the disk.

@@ -47,7 +47,7 @@ pub enum QuorumLossError {
         id: NodeId,
     },
     /// All that its cluster needs is in it.
-    #[error("{path}: {id} is the only voter of its cluster and its data directory is intact")]
+    #[error("{path}: {id} is the only voter of its cluster and all its current data is intact")]
     NotNeeded {
         /// The directory.
         path: String,

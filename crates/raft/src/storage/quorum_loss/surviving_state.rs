@@ -9,6 +9,7 @@ use super::super::damaged::ReadBack;
 use super::super::data_dir::{DataDirError, LOG, SNAPSHOTS};
 use super::super::log_io::LogIo;
 use super::super::log_store::{LogError, LogOptions, LogStore, Preallocation, SnapshotBasis};
+use super::super::peer_epochs::PeerEpochs;
 use super::super::snapshot_file::SnapshotError;
 use super::super::snapshot_store::SnapshotStore;
 use super::super::unreadable_segments::UnreadableSegments;
@@ -98,6 +99,26 @@ impl<M: StateMachine> SurvivingState<M> {
         Ok(())
     }
 
+    /// Entries that cannot be applied may have added members, which could still be serving.
+    fn read_later_members(&mut self, log: &mut LogStore) -> Result<(), QuorumLossError> {
+        let (mut read, last) = (self.position.index, log.last().index);
+        while read < last {
+            let from = read.next();
+            let fetch = Fetch { id: FetchId(0), from, to: last, bytes_max: PORTION_BYTES };
+            read = match log.read(&fetch)? {
+                ReadBack::Entries(entries) => {
+                    let changes = entries.iter().filter(|it| it.kind == EntryKind::Configuration);
+                    for change in changes {
+                        self.members = decode_members(change)?;
+                    }
+                    entries.last().map_or(last, |entry| entry.index)
+                }
+                ReadBack::Lost(lost) => lost.position.index.max(from),
+            };
+        }
+        Ok(())
+    }
+
     fn apply_entry(&mut self, entry: &Entry) -> Result<(), QuorumLossError> {
         let Entry { index, term, kind, payload } = entry;
         match kind {
@@ -107,13 +128,17 @@ impl<M: StateMachine> SurvivingState<M> {
             EntryKind::Empty => self.machine.advance(*index),
             EntryKind::Configuration => {
                 self.machine.advance(*index);
-                self.members = Configuration::decode(&payload.bytes)
-                    .map_err(|error| LogError::InvalidContent(error.to_string()))?;
+                self.members = decode_members(entry)?;
             }
         }
         self.position = Position { index: *index, term: *term };
         Ok(())
     }
+}
+
+fn decode_members(entry: &Entry) -> Result<Configuration, LogError> {
+    Configuration::decode(&entry.payload.bytes)
+        .map_err(|error| LogError::InvalidContent(error.to_string()))
 }
 
 impl RecoverySource<'_> {
@@ -149,6 +174,7 @@ impl RecoverySource<'_> {
             surviving.log = Some((start, last));
             if surviving.position == start || log.holds(surviving.position) {
                 surviving.apply(log)?;
+                surviving.read_later_members(log)?;
             } else if last.index > surviving.position.index {
                 surviving.losses.push(format!(
                     "the log (entries after {start}, up to {last}) does not continue from the \
@@ -158,6 +184,14 @@ impl RecoverySource<'_> {
             }
             let promised = log.hard_state().map_or(Term(0), |promised| promised.term);
             surviving.term = promised.max(last.term).max(surviving.position.term);
+        }
+        if !surviving.losses.is_empty()
+            && surviving.members.members().nth(1).is_none()
+            && PeerEpochs::has_peers_in(self.active_dir.as_ref())
+        {
+            let what = "this server has had peers, and the damage may hide that they are members; \
+                        make sure that none of them runs, and never restart one with its old data";
+            surviving.losses.push(what.to_owned());
         }
         // No entry may be applied afterwards, because it would see the discarded data as deleted.
         let discarded = surviving.machine.discard_unreadable();

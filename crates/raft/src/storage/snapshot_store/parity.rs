@@ -82,6 +82,13 @@ impl Layout {
     }
 }
 
+fn read_all(file: &dyn File) -> Option<Vec<u8>> {
+    let (mut content, bytes) = (Vec::new(), to_size(file.len().ok()?));
+    content.try_reserve_exact(bytes).ok()?;
+    content.resize(bytes, 0);
+    read_exact_at(file, &mut content, 0).ok().map(|()| content)
+}
+
 fn xor(stripe: &mut [u8], chunk: &[u8]) {
     stripe.iter_mut().zip(chunk).for_each(|(sum, byte)| *sum ^= byte);
 }
@@ -102,12 +109,16 @@ fn encode(file: &dyn File, layout: Layout, stop: &StopFlag) -> io::Result<Vec<u8
     Ok(parity)
 }
 
-/// Returns `None` if no chunk is damaged, or if one cannot be restored.
-fn mend(file: Option<Box<dyn File>>, mut parity: Vec<u8>) -> Option<Mended> {
+fn layout_of(parity: &[u8]) -> Option<Layout> {
     let (file_bytes, rest) = parity.strip_prefix(MAGIC)?.split_first_chunk()?;
     let chunk_bytes = Some(u32::from_le_bytes(*rest.first_chunk()?)).filter(|it| *it > 0)?;
     let layout = Layout { file_bytes: u64::from_le_bytes(*file_bytes), chunk_bytes };
-    (layout.parity_bytes() == parity.len() as u64).then_some(())?;
+    (layout.parity_bytes() == parity.len() as u64).then_some(layout)
+}
+
+/// Returns `None` if no chunk is damaged, or if one cannot be restored.
+fn mend(file: Option<Box<dyn File>>, mut parity: Vec<u8>) -> Option<Mended> {
+    let layout = layout_of(&parity)?;
     let (table, stripes) = parity.split_at_mut(to_size(layout.table_bytes()));
     let (table, checksum) = table.split_last_chunk()?;
     (crc32fast::hash(table).to_le_bytes() == *checksum).then_some(())?;
@@ -168,13 +179,19 @@ impl SnapshotStore {
     /// Opens a snapshot that is damaged or missing, if its parity can restore it.
     pub(super) fn open_mended(&self, stored: Stored) -> Option<Mended> {
         (stored.origin == Origin::Own).then_some(())?;
-        let file = self.disk.open(&stored.parity_name()).ok()?;
-        let mut parity = Vec::new();
-        let bytes = to_size(file.len().ok()?);
-        parity.try_reserve_exact(bytes).ok()?;
-        parity.resize(bytes, 0);
-        read_exact_at(file.as_ref(), &mut parity, 0).ok()?;
+        let parity = read_all(self.disk.open(&stored.parity_name()).ok()?.as_ref())?;
         mend(self.disk.open(&stored.name()).ok(), parity)
+    }
+
+    /// The path of the parity of an intact snapshot, if it exists and does not match.
+    pub(in crate::storage) fn damaged_parity(&self, stored: Stored) -> Option<String> {
+        let name = Some(stored.parity_name()).filter(|_| stored.origin == Origin::Own)?;
+        let (parity, file) = (self.disk.open(&name).ok()?, self.disk.open(&stored.name()).ok()?);
+        let matches = |parity: Vec<u8>| {
+            let encoded = layout_of(&parity).map(|it| encode(file.as_ref(), it, &self.stop));
+            encoded.is_some_and(|encoded| encoded.is_ok_and(|it| it == parity))
+        };
+        (!read_all(parity.as_ref()).is_some_and(matches)).then(|| self.disk.path(&name))
     }
 
     pub(in crate::storage) fn can_mend(&self, stored: Stored) -> bool {
