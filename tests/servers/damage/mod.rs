@@ -60,8 +60,11 @@ fn put_if((compared, expected): (&str, &str), target: &str) -> Value {
 impl Filled {
     /// Has large values in files, and small ones in the checkpoint.
     fn new(servers: u16) -> Filled {
-        let mut cluster =
-            Cluster::with(KVCTL, &Settings { servers, extra: SMALL.into(), parent: None });
+        Filled::with(servers, SMALL.into())
+    }
+
+    fn with(servers: u16, extra: String) -> Filled {
+        let mut cluster = Cluster::with(KVCTL, &Settings { servers, extra, parent: None });
         cluster.servers().iter().for_each(|server| cluster.add_http_address(server.id()));
         cluster.start_all();
         let mut filled = Filled { cluster, writes: Vec::new() };

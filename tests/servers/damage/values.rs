@@ -33,6 +33,8 @@ fn a_single_server_refuses_only_what_needs_the_value_and_names_its_key() {
     wait_until_lost(&filled, &damaged);
     let (status, refusal) = gateway.post("/v3/kv/txn", &put_if((&damaged, &value(number)), "x"));
     assert!(status != 200 && refusal["message"].as_str().unwrap().contains(&damaged), "{refusal}");
+    let keep = json!({ "key": base64(&damaged), "ignore_value": true });
+    assert_ne!(gateway.post("/v3/kv/put", &keep).0, 200);
     filled.write(&put_if((&key(number + 1), &value(number + 1)), "y"), "y", Some("done"));
 
     filled
@@ -127,6 +129,64 @@ fn a_salvage_stops_at_a_comparison_that_it_cannot_decide() {
 }
 
 #[test]
+fn a_salvage_that_stops_early_still_finds_the_members_that_were_added_later() {
+    let mut filled = Filled::new(1);
+    filled.write(&put_if((&key(0), &value(0)), "x"), "x", Some("done"));
+    let joined = filled.cluster.start_joining();
+    filled.cluster.sh(&format!("kvctl member add {joined}")).expect_code(0);
+    filled.cluster.server_mut("s1").kill();
+    fs::remove_file(filled.files("s1", "data").remove(0)).unwrap();
+    filled.cluster.sh("kvctl recover --data s1 --yes").expect_text(6, &joined);
+}
+
+#[test]
+fn a_single_server_compares_a_cached_value_only_if_a_restart_could_too() {
+    let mut filled = Filled::with(1, super::SMALL.replace("0B", "64MiB"));
+    for _ in 0..3 {
+        filled.wait_for_all_values("s1");
+    }
+    let path = filled.files("s1", "data").remove(0);
+    fs::File::options().write(true).open(&path).unwrap().set_len(0).unwrap();
+    let compare = || filled.gateway("s1").post("/v3/kv/txn", &put_if((&key(0), &value(0)), "x")).0;
+    assert_ne!(compare(), 200);
+    eventually("the replacement of the file", LIMIT, || {
+        fs::metadata(&path).map_or(true, |it| it.len() > 0).then_some(())
+    });
+    filled.write(&put_if((&key(0), &value(0)), "x"), "x", Some("done"));
+    filled.cluster.server_mut("s1").kill();
+    filled.cluster.start("s1");
+    filled.wait_for_all_values("s1");
+}
+
+#[test]
+fn a_lost_value_keeps_a_purge_from_removing_only_its_own_file() {
+    let mut filled = Filled::new(1);
+    let damaged = key(damage_one_value(&filled, "s1"));
+    let compact = |filled: &Filled| {
+        filled.gateway("s1").call("/v3/kv/compaction", &json!({ "revision": filled.revision() }));
+    };
+    let is_in_log = |filled: &Filled, secret: &str| {
+        let files = files_below(&filled.cluster.server("s1").data().join("log"));
+        let mut contents = files.into_iter().filter_map(|path| fs::read(path).ok());
+        contents.any(|bytes| bytes.windows(secret.len()).any(|it| it == secret.as_bytes()))
+    };
+    for (number, secret) in [(0, "Xq7vRz2mKp9LwB4t"), (1, "Yc6NhJ8dGs3FuA5e")] {
+        filled.set(&key(number), secret);
+        filled.set(&key(number), "replaced");
+        compact(&filled);
+        assert!(is_in_log(&filled, secret));
+        filled.gateway("s1").call("/v3/maintenance/defragment", &json!({}));
+        eventually("all but the damaged file to be purged", LIMIT, || {
+            let waits = filled.cluster.sh("kvctl status").stdout.contains("of damaged values");
+            (waits && !is_in_log(&filled, secret)).then_some(())
+        });
+    }
+    filled.set(&damaged, "new");
+    compact(&filled);
+    filled.cluster.server("s1").events().wait_for_event("purged", LIMIT);
+}
+
+#[test]
 fn a_damaged_dictionary_or_checkpoint_of_a_single_server_costs_nothing() {
     let mut filled = Filled::new(1);
     filled.cluster.server_mut("s1").stop();
@@ -144,6 +204,9 @@ fn a_damaged_dictionary_or_checkpoint_of_a_single_server_costs_nothing() {
     filled.cluster.server("s1").events().wait_for_event("snapshot", LIMIT);
     filled.cluster.server_mut("s1").stop();
     filled.cluster.sh("kvctl wal verify --data s1").expect_code(0);
+
+    flip_bit(&filled.files("s1", "parity").pop().unwrap(), 500);
+    filled.cluster.sh("kvctl wal verify --data s1").expect_code(10).expect_output(".parity");
 }
 
 #[test]
