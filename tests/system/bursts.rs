@@ -32,6 +32,7 @@ pub(crate) fn trials() -> Vec<Trial> {
         }),
         trial("bursts::puts_that_keep_their_values_do_not_fill_a_disk", mount, kept_values),
         trial("bursts::a_leader_with_the_smallest_disk_hands_over", mount, small_leader),
+        trial("bursts::a_full_follower_skips_the_deleted_values", mount, small_follower),
     ]
 }
 
@@ -173,5 +174,22 @@ fn small_leader() {
         (written > 2 * BASE_KEYS).then_some(())
     });
     assert_ne!(disks.cluster.leader(), "s1");
+    disks.cluster.kill_all();
+}
+
+fn small_follower() {
+    let mut disks = Disks::with_base(&[1600, 1600, 500]);
+    disks.cluster.transfer_leadership("s1");
+    disks.write("base/more/", 8, 3 * BASE_KEYS);
+    disks.cluster.sh("kvctl del --prefix base/ --yes").expect_code(0);
+    let gateway = Gateway::of(disks.cluster.server("s1"));
+    let last = gateway.call("/v3/kv/put", &json!({ "key": base64("last") }));
+    gateway.call("/v3/kv/compaction", &json!({ "revision": last["header"]["revision"] }));
+    eventually("the last write on the small disk", LIMIT, || {
+        let address = disks.cluster.server("s3").address();
+        (disks.cluster.kvctl_at(address, &["get", "last", "--stale"]).code == Some(0)).then_some(())
+    });
+    println!("{} values fit again", disks.write("after/", 4, BASE_KEYS).len());
+    disks.cluster.wait_until_level(LIMIT);
     disks.cluster.kill_all();
 }

@@ -584,6 +584,10 @@ impl<M: StateMachine> Replica<M> {
     /// The disk failed.
     pub fn close(self) -> Result<(), LogError> {
         self.snapshots.stop();
+        if self.node.configuration().members().eq([self.node.me()]) {
+            let status = self.node.status();
+            self.log.note_committed(status.commit.min(status.durable));
+        }
         self.log.close()
     }
 }

@@ -187,6 +187,27 @@ fn a_lost_value_keeps_a_purge_from_removing_only_its_own_file() {
 }
 
 #[test]
+fn a_single_server_that_was_stopped_notices_that_the_end_of_its_log_is_gone() {
+    let mut filled = Filled::new(1);
+    (0..4).for_each(|number| filled.set(&key(number), &value(2000 + number)));
+    filled.cluster.server_mut("s1").stop();
+    let segments = files_below(&filled.cluster.server("s1").data().join("log"));
+    let used = |bytes: &[u8]| bytes.iter().rposition(|byte| *byte != 0).unwrap_or(0);
+    let mut contents = segments.iter().rev().map(|path| (path, fs::read(path).unwrap()));
+    let (path, mut bytes) = contents.find(|(_, bytes)| used(bytes) > 4096).unwrap();
+    let end = used(&bytes);
+    bytes[end - 4000..].fill(0);
+    fs::write(path, bytes).unwrap();
+
+    let verified = filled.cluster.sh("kvctl wal verify --data s1").expect_code(10);
+    filled.cluster.start("s1");
+    assert_eq!(filled.cluster.server_mut("s1").wait().code(), Some(10));
+    let report = filled.recover_as_printed(&verified.stderr).expect_code(0).json();
+    assert!(report["losses"].to_string().contains("when the server stopped"), "{report}");
+    assert!(filled.check_recovery(&report).0 < filled.revision());
+}
+
+#[test]
 fn a_damaged_dictionary_or_checkpoint_of_a_single_server_costs_nothing() {
     let mut filled = Filled::new(1);
     filled.cluster.server_mut("s1").stop();

@@ -89,7 +89,7 @@ impl ServerDetails {
     pub(super) fn purge_text(&self) -> Option<String> {
         let details = self.details()?;
         let step = match details.purge_step.as_deref()? {
-            "starting" => "starting, or waiting for free disk space".to_owned(),
+            "starting" => "starting (it needs room for a log segment)".to_owned(),
             "checkpoint" => "writing a checkpoint".to_owned(),
             "value_files" => {
                 format!("{} of value files left", output::size(details.purge_bytes_left))

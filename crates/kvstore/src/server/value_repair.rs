@@ -38,10 +38,12 @@ pub(super) async fn scrub(server: SharedServer) {
         previous = next.as_ref().map(Attachment::id);
         let seconds = next.as_ref().map_or(0, Attachment::bytes) / rate;
         if let Some(file) = next.filter(|file| !file.is_damaged())
+            && let path = file.path()
             && let Ok(Err(error)) = spawn_blocking(move || file.verify()).await
             && !is_exhaustion(&error)
         {
-            let text = format!("a value file is damaged; its readable values are moved: {error}");
+            let what = error.to_string().replace(&format!("{path}: "), "");
+            let text = format!("{path} is damaged, and its readable values will be moved: {what}");
             server.borrow().events.warn("value-damaged", text);
         }
         sleep(SCRUB_PAUSE_MIN.max(Duration::from_secs(seconds))).await;

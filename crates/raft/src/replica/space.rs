@@ -240,7 +240,7 @@ impl<M: StateMachine> Replica<M> {
             reserve.as_leader = reserve.as_leader.max(room.saturating_sub(as_leader));
             reserve.as_follower = reserve.as_follower.max(room.saturating_sub(bytes));
         }
-        if !self.log.may_grow {
+        if unpromised.is_some_and(|bytes| bytes < segment + room % segment) {
             // A log that is filled completely allocates a segment, even from the promised space.
             let last = self.log.last_resort_bytes();
             reserve.as_leader = reserve.as_leader.max(3 * last);

@@ -8,6 +8,7 @@ use wal::disk::is_exhaustion;
 use wal::{Disk, Lock};
 
 use super::atomic_file::lock_data_dir;
+use super::clean_stop::committed_at_stop;
 use super::data_dir::{
     DataDirError, LOG, SNAPSHOTS, check_data_loss_marker, find_active_dir, find_identity,
     find_initial_cluster, other_log,
@@ -39,6 +40,7 @@ pub struct DataDirReport {
     pub active_dir: Option<Arc<dyn Disk>>,
     /// The directory of the snapshots, if there is one.
     snapshots: Option<Arc<dyn Disk>>,
+    committed_at_stop: Option<Index>,
     lock: Arc<Lock>,
 }
 
@@ -97,6 +99,7 @@ impl DataDirReport {
             log: None,
             active_dir: None,
             snapshots: None,
+            committed_at_stop: None,
             lock: Arc::new(lock),
         };
         report.active_dir = report.note(find_active_dir(disk))?.flatten();
@@ -122,6 +125,7 @@ impl DataDirReport {
         report.log = log.filter(|_| has_log);
         let stage = report.identity.as_ref().map(|identity| identity.stage);
         if let Some(Stage::Member { log: expected, .. }) = stage {
+            report.committed_at_stop = committed_at_stop(active_dir, expected);
             let path = active_dir.path(LOG);
             let found = match &report.log {
                 Some(log) => wal::Wal::identify(Arc::clone(log)).map_err(LogError::Open)?,
@@ -141,11 +145,16 @@ impl DataDirReport {
     }
 
     /// An index that the log must have held once: the server wrote the newest whole snapshot
-    /// itself, out of its log. A start holds the log to it. Reads every snapshot up to that one.
+    /// itself, out of its log, or noted it when it stopped. A start holds the log to it. Reads
+    /// every snapshot up to that one.
     ///
     /// # Errors
     /// The disk failed, or a newer program wrote a snapshot.
     pub fn floor(&self) -> Result<Option<Index>, DataDirError> {
+        Ok(self.own_snapshot()?.max(self.committed_at_stop))
+    }
+
+    fn own_snapshot(&self) -> Result<Option<Index>, DataDirError> {
         let Some(disk) = &self.snapshots else { return Ok(None) };
         let io = |source| DataDirError::Io { path: disk.path(""), source };
         let lock = Arc::clone(&self.lock);

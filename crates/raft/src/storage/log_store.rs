@@ -136,7 +136,7 @@ pub struct LogStore {
     /// A new start of the log was staged and not yet committed.
     pub(super) compacted: bool,
     /// Where it is noted which segments could not be read.
-    notes: Option<Arc<dyn Disk>>,
+    pub(super) notes: Option<Arc<dyn Disk>>,
 }
 
 impl LogStore {
@@ -211,6 +211,17 @@ impl LogStore {
         basis: SnapshotBasis,
         unreadable: &UnreadableSegments,
     ) -> Result<(Self, LogFindings), LogError> {
+        Self::open_with_floor(disk, options, basis, unreadable, None)
+    }
+
+    /// Like [`open`](Self::open). The log is also damaged if it ends before `floor`.
+    pub(super) fn open_with_floor(
+        disk: Arc<dyn Disk>,
+        options: &LogOptions,
+        basis: SnapshotBasis,
+        unreadable: &UnreadableSegments,
+        floor: Option<Index>,
+    ) -> Result<(Self, LogFindings), LogError> {
         let is_synced = options.wal.fsync == wal::Fsync::Always;
         let mut check = match basis {
             SnapshotBasis::Nothing => wal::OpenChecks::default(),
@@ -222,6 +233,7 @@ impl LogStore {
                 wal::OpenChecks { verify_from: index.next().0, floor, ..wal::OpenChecks::default() }
             }
         };
+        check.floor = check.floor.max(floor.filter(|_| is_synced).map(|index| index.0));
         match unreadable {
             UnreadableSegments::Segments(segments) => check.suspects = segments,
             UnreadableSegments::All => check.verify_from = 0,

@@ -8,6 +8,7 @@
 //! identity    two sectors: name, incarnation, this start, how far founding has come
 //! founding    the pairs that its cluster is founded with, once it agreed to them or was taken in
 //! founded-at  when this server founded its cluster, if it did
+//! stopped-at  how far the log was committed when the server last stopped as the only member
 //! log/        the write-ahead log
 //! boots       the latest start of each other server that was seen
 //! accused     only after another server took this directory for an older copy: who, and why
@@ -24,6 +25,7 @@
 
 mod atomic_file;
 mod attachments;
+mod clean_stop;
 mod compaction;
 mod damaged;
 mod data_dir;

@@ -13,6 +13,7 @@ use std::sync::Arc;
 use std::thread;
 
 use super::attachments::AttachmentSettings;
+use super::clean_stop::committed_at_stop;
 use super::data_dir::{DataDir, DataDirError};
 use super::identity::{Identity, Stage};
 use super::log_store::{LogError, LogFindings, LogOptions, LogStore, Preallocation, SnapshotBasis};
@@ -245,9 +246,9 @@ impl DataDir {
             options.wal.log_id = Some(log);
         }
         let noted = self.unreadable_segments()?;
-        let disk = self.log_disk()?;
+        let floor = options.wal.log_id.and_then(|log| committed_at_stop(&*self.notes(), log));
         let (mut log, log_findings) =
-            match LogStore::open(Arc::clone(&disk), &options, basis, &noted) {
+            match LogStore::open_with_floor(self.log_disk()?, &options, basis, &noted, floor) {
                 Err(error) if !noted.is_empty() => self.open_discarding(&options, basis, error)?,
                 log_findings => log_findings?,
             };

@@ -98,6 +98,12 @@ impl Node {
         let Role::Leader(leader) = &self.role else { return None };
         let silent_max = self.silent_ticks_max();
         let fed = leader.progress.values().filter(|other| other.silent_ticks() < silent_max);
+        // A full disk may never hold all entries, but it may hold the state that they lead to.
+        let (snapshots, offsets) = (&self.snapshots, &self.snapshots.byte_offsets);
+        let snapshot_bytes = snapshots.offerable().map(|it| it.bytes + snapshots.attached_bytes);
+        let break_even =
+            snapshot_bytes.and_then(|it| offsets.index_before(offsets.total_bytes(), it));
+        let fed = fed.filter(|it| !it.lacks_space() || Some(it.needs_log_from()) >= break_even);
         fed.map(|other| other.needs_log_from()).min()
     }
 }

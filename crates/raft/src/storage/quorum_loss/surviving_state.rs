@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use wal::{Disk, Health, Inspector, OpenError, Plan};
 
+use super::super::clean_stop::committed_at_stop;
 use super::super::damaged::ReadBack;
 use super::super::data_dir::{DataDirError, LOG, SNAPSHOTS};
 use super::super::log_io::LogIo;
@@ -180,6 +181,14 @@ impl RecoverySource<'_> {
                     "the log (entries after {start}, up to {last}) does not continue from the \
                      newest readable snapshot, which ends at entry {}",
                     surviving.position
+                ));
+            }
+            let committed = committed_at_stop(self.active_dir.as_ref(), log.wal.log_id());
+            if let Some(committed) = committed.filter(|it| *it > last.index) {
+                surviving.losses.push(format!(
+                    "the log ends at entry {}, but it had reached entry {committed} when the \
+                     server stopped",
+                    last.index
                 ));
             }
             let promised = log.hard_state().map_or(Term(0), |promised| promised.term);
