@@ -147,12 +147,15 @@ fn a_single_server_compares_a_cached_value_only_if_a_restart_could_too() {
     }
     let path = filled.files("s1", "data").remove(0);
     fs::File::options().write(true).open(&path).unwrap().set_len(0).unwrap();
-    let compare = || filled.gateway("s1").post("/v3/kv/txn", &put_if((&key(0), &value(0)), "x")).0;
-    assert_ne!(compare(), 200);
-    eventually("the replacement of the file", LIMIT, || {
-        fs::metadata(&path).map_or(true, |it| it.len() > 0).then_some(())
+    let txn = put_if((&key(0), &value(0)), "x");
+    let before = filled.cluster.server("s1").value_files();
+    eventually("the comparison", LIMIT, || {
+        (filled.gateway("s1").post("/v3/kv/txn", &txn).0 == 200).then_some(())
     });
-    filled.write(&put_if((&key(0), &value(0)), "x"), "x", Some("done"));
+    let is_replaced = || fs::metadata(&path).map_or(true, |it| it.len() > 0);
+    assert!(is_replaced() || !filled.cluster.server("s1").value_files().is_subset(&before));
+    eventually("the replacement of the file", LIMIT, || is_replaced().then_some(()));
+    filled.write(&txn, "x", Some("done"));
     filled.cluster.server_mut("s1").kill();
     filled.cluster.start("s1");
     filled.wait_for_all_values("s1");
@@ -211,7 +214,9 @@ fn a_single_server_that_was_stopped_notices_that_the_end_of_its_log_is_gone() {
 fn a_damaged_dictionary_or_checkpoint_of_a_single_server_costs_nothing() {
     let mut filled = Filled::new(1);
     filled.cluster.server_mut("s1").stop();
-    let files = filled.files("s1", "data");
+    // A small file has no dictionary.
+    let mut files = filled.files("s1", "data");
+    files.sort_by_key(|path| std::cmp::Reverse(fs::metadata(path).unwrap().len()));
     flip_bit(&files[0], 30);
     let mut bytes = fs::read(&files[1]).unwrap();
     bytes[..1000].fill(0);
