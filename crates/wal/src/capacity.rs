@@ -6,6 +6,7 @@ use crate::active::{LINK_BYTES_MAX, PreparedSegment, SEAL_RESERVE_BYTES};
 use crate::append::Weight;
 use crate::disk::Disk;
 use crate::error::{AppendError, Failure, WalError};
+use crate::options::SEGMENT_BYTES_MIN;
 use crate::preallocate::{
     Cancelled, CreateSegment, CreateSegmentError, Job, JobDone, JobOutcome, Pace, RemoveSegments,
     Reservation,
@@ -75,6 +76,17 @@ impl Wal {
         self.spare.is_some() || self.creatable_bytes() > 0
     }
 
+    /// Like [`has_fresh_segment`](Wal::has_fresh_segment), but makes a small segment if a normal
+    /// one does not fit. The reset must follow, because large entries may not fit in that segment.
+    #[doc(hidden)]
+    pub fn prepare_reset(&mut self) -> bool {
+        let small = (self.options.segment_bytes / 64).next_multiple_of(SEGMENT_BYTES_MIN);
+        self.has_fresh_segment()
+            || self.poison.is_none()
+                && self.disk.room().is_ok_and(|room| room >= small)
+                && self.create_spare(0, small).is_ok()
+    }
+
     /// Whether this log goes on in its last segment: the disk had no space for another.
     pub fn is_last_segment(&self) -> bool {
         self.lacks_space && self.spare.is_none()
@@ -130,7 +142,7 @@ impl Wal {
             return Ok(());
         }
         if self.spare.is_none() {
-            self.create_spare(bytes)?;
+            self.create_spare(bytes, self.options.segment_bytes)?;
         }
         let beyond = self.spare.as_ref().map_or(0, |spare| usable(spare.capacity));
         if bytes <= beyond || (!needs_fresh && bytes <= self.active.left()) {
@@ -152,10 +164,10 @@ impl Wal {
         if self.prepared_bytes() >= bytes || self.spare.is_some() {
             return Ok(());
         }
-        self.create_spare(bytes)
+        self.create_spare(bytes, self.options.segment_bytes)
     }
 
-    fn create_spare(&mut self, bytes: u64) -> Result<(), AppendError> {
+    fn create_spare(&mut self, bytes: u64, capacity: u64) -> Result<(), AppendError> {
         self.cancel_reservation().map_err(AppendError::Poisoned)?;
         if self.spare.is_some() {
             return Ok(());
@@ -165,7 +177,7 @@ impl Wal {
         remove.run(Pace::AtOnce).map_err(AppendError::Successor)?;
         self.garbage.clear();
         let room = self.free_bytes();
-        let (create, _) = self.new_create_segment();
+        let (create, _) = self.new_create_segment(capacity);
         match create.run() {
             Ok(spare) => {
                 self.take_spare(spare);
@@ -208,13 +220,13 @@ impl Wal {
         RemoveSegments { disk: self.disk.clone(), lock, sequences, turn }
     }
 
-    fn new_create_segment(&mut self) -> (CreateSegment, Reservation) {
+    fn new_create_segment(&mut self, capacity: u64) -> (CreateSegment, Reservation) {
         self.attempts = self.attempts.saturating_add(1);
         let reservation = Reservation::new();
         let header = SegmentHeader {
             log_id: self.log_id,
             sequence: self.active.sequence.saturating_add(1),
-            capacity: self.options.segment_bytes,
+            capacity,
         };
         let create = CreateSegment {
             disk: self.disk.clone(),
@@ -264,7 +276,7 @@ impl Wal {
         if self.spare.is_some() || self.is_creation_paused {
             return None;
         }
-        let (create, reservation) = self.new_create_segment();
+        let (create, reservation) = self.new_create_segment(self.options.segment_bytes);
         self.reserved = Some(reservation);
         Some(Job::create(create))
     }

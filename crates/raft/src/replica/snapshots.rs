@@ -22,7 +22,7 @@ use crate::state_machine::StateMachine;
 use crate::storage::{SnapshotError, SnapshotStore};
 
 /// A snapshot that was received and waits for its install.
-struct Received<M> {
+pub(super) struct Received<M> {
     snapshot: SnapshotId,
     machine: M,
     /// Until the node has received it.
@@ -37,7 +37,7 @@ pub(super) struct Snapshots<M: StateMachine> {
     pub(super) jobs: VecDeque<JobKind<M>>,
     /// Snapshots that are being read again, since a follower reported them as damaged.
     checking: BTreeSet<SnapshotId>,
-    received: Option<Received<M>>,
+    pub(super) received: Option<Received<M>>,
     /// Received snapshots that are being removed.
     discarding: u32,
     /// Messages of the receiver, for the next turn.
@@ -403,8 +403,13 @@ impl<M: StateMachine> Replica<M> {
 
     /// Tells the node of a snapshot that was received, once the log has room to begin anew.
     pub(super) fn offer_received(&mut self) {
-        let room = self.log.can_reset();
-        let Some(received) = self.snapshots.received.as_mut().filter(|_| room) else { return };
+        let waiting = self.snapshots.received.as_mut().filter(|it| it.configuration.is_some());
+        let Some(received) = waiting else { return };
+        let would_reset = self.node.would_reset_log(received.snapshot.position);
+        let has_room = if would_reset { self.log.prepare_reset() } else { self.log.can_reset() };
+        if !has_room {
+            return;
+        }
         let Some(configuration) = received.configuration.take() else { return };
         let reception = self.node.on_snapshot_received(received.snapshot, configuration);
         if reception == SnapshotDecision::Discard

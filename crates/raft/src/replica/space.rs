@@ -332,7 +332,9 @@ impl<M: StateMachine> Replica<M> {
         space.reserve_in_looks = space.reserve_in_looks.saturating_sub(1);
         let most = if is_scarce { ample } else { ample.saturating_mul(2) };
         let is_right = space.was_reserved && (needed..=most).contains(&reserved);
-        let is_busy = space.is_reserving || self.snapshots.receiver.progress().is_some();
+        let is_busy = space.is_reserving
+            || self.snapshots.receiver.progress().is_some()
+            || self.snapshots.received.is_some();
         if is_right || is_busy || all < wanted || space.reserve_in_looks > 0 {
             return;
         }

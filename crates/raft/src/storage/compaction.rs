@@ -91,4 +91,9 @@ impl LogStore {
     pub(crate) fn can_reset(&self) -> bool {
         self.wal.has_fresh_segment()
     }
+
+    /// The same, for a reset that will follow. Only that reset may be able to free a full disk.
+    pub(crate) fn prepare_reset(&mut self) -> bool {
+        self.wal.prepare_reset()
+    }
 }

@@ -99,6 +99,12 @@ impl Node {
         is_ahead || holds && self.needs_snapshot() && position.index >= self.snapshot_needed_at()
     }
 
+    /// Whether a snapshot that is received now would replace the whole log.
+    pub(crate) fn would_reset_log(&self, position: Position) -> bool {
+        let is_free = !self.snapshots.is_installing() && !matches!(self.role, Role::Leader(_));
+        is_free && self.is_of_use(position) && !self.log.holds(position)
+    }
+
     /// The leader has a snapshot for this server.
     pub(in crate::node) fn on_snapshot_offer(&mut self, from: Member, snapshot: SnapshotId) {
         self.follow(Some(from));

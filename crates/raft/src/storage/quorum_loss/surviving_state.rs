@@ -263,6 +263,7 @@ impl RecoverySource<'_> {
             match copy.plan_salvage() {
                 Ok(plan) => losses.extend(plan.as_ref().map(|plan| self.described(plan))),
                 Err(_) => {
+                    let damage = self.with_original_paths(&damage);
                     losses.push(format!("no part of the log can be read: {damage}"));
                     return Ok(None);
                 }
@@ -280,13 +281,16 @@ impl RecoverySource<'_> {
         Ok(Some(log))
     }
 
+    /// The damage was found in the copy of the log, which the operator does not know.
+    fn with_original_paths(&self, damage: &OpenError) -> String {
+        let original = self.active_dir.path(&format!("{LOG}/"));
+        damage.to_string().replace(&self.scratch.path(""), &original)
+    }
+
     /// What is lost of a damaged log.
     fn described(&self, plan: &Plan) -> String {
         let Plan { damage, start, last, given_up, .. } = plan;
-        let damage = damage.to_string();
-        // It is the copy that was looked at, but nobody will find that.
-        let damage =
-            damage.replace(&self.scratch.path(""), &self.active_dir.path(&format!("{LOG}/")));
+        let damage = self.with_original_paths(damage);
         let mut text = format!(
             "the log is damaged: {damage}; the entries after {} and up to {} remain",
             start.index, last.index
