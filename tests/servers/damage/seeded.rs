@@ -140,12 +140,12 @@ fn a_damaged_member_of_three_loses_nothing() {
         println!("seed {seed}: {id}: {}", damage(filled.cluster.server(&id).data(), &mut rng).1);
         filled.cluster.start_all();
         if let Err(output) = wait_until_serving(&mut filled, &id) {
-            let replace = format!("kvctl member replace {id}");
+            let replace = format!("member replace {id}");
             assert!(output.contains(&replace), "{output}");
             filled.cluster.server(&id).wipe();
             filled.cluster.start(&id);
             eventually("the replacement", LIMIT, || {
-                (filled.cluster.sh(&format!("{replace} --yes")).code == Some(0)).then_some(())
+                (filled.cluster.sh(&format!("kvctl {replace} --yes")).code == Some(0)).then_some(())
             });
             println!("  result: replaced");
         }
