@@ -69,7 +69,9 @@ impl Disks {
         cluster.leader();
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
         let disks = Disks { _mounts, cluster, runtime, value_bytes: 100_000 / divisor };
-        assert_eq!(disks.write("base/", 4, BASE_KEYS).len() as u64, BASE_KEYS);
+        eventually("the base keys", LIMIT, || {
+            (disks.write("base/", 4, BASE_KEYS).len() as u64 == BASE_KEYS).then_some(())
+        });
         disks
     }
 
@@ -79,14 +81,16 @@ impl Disks {
         let (next, bytes) = (Arc::new(AtomicU64::new(0)), self.value_bytes);
         let write = |client: Client, next: Arc<AtomicU64>| async move {
             let (mut written, mut refusals) = (Vec::new(), 0);
-            while refusals < 10
-                && let Some(number) = Some(next.fetch_add(1, Relaxed)).filter(|it| *it < count)
-            {
+            let mut number = next.fetch_add(1, Relaxed);
+            while refusals < 10 && number < count {
                 match client.set(format!("{prefix}{number}"), value(number, bytes)).await {
-                    Ok(_) => (refusals, _) = (0, written.push(number)),
+                    Ok(_) => {
+                        written.push(number);
+                        (refusals, number) = (0, next.fetch_add(1, Relaxed));
+                    }
                     Err(_) => {
-                        (refusals, _) =
-                            (refusals + 1, tokio::time::sleep(Duration::from_millis(200)).await)
+                        refusals += 1;
+                        tokio::time::sleep(Duration::from_millis(200)).await;
                     }
                 }
             }
