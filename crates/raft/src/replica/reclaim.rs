@@ -38,6 +38,8 @@ pub(super) struct Reclaim {
     /// The snapshots that were needed when the others were last removed.
     kept_snapshots: Vec<SnapshotId>,
     requests: Requests,
+    /// Consecutive checks at which a nearly full disk had segments that only followers needed.
+    held_checks: u32,
 }
 
 impl Reclaim {
@@ -50,6 +52,9 @@ impl Reclaim {
         self.requests.backoff_checks = 0;
     }
 }
+
+/// A nearly full disk keeps segments for followers during this many checks.
+const HELD_CHECKS_MAX: u32 = 3;
 
 /// Paces the snapshots that the state machine [wants](StateMachine::wants_snapshot).
 #[derive(Debug, Default)]
@@ -156,6 +161,7 @@ impl<M: StateMachine> Replica<M> {
             shrinkage: Shrinkage::new(options, self.state_bytes().unwrap_or(0)),
             kept_snapshots: Vec::new(),
             requests: Requests::default(),
+            held_checks: 0,
         });
     }
 
@@ -211,7 +217,32 @@ impl<M: StateMachine> Replica<M> {
         {
             self.node.release_log(through);
         }
+        let is_held = self.release_log_for_space();
+        if let Some(reclaim) = &mut self.snapshots.reclaim {
+            reclaim.held_checks = if is_held { reclaim.held_checks.saturating_add(1) } else { 0 };
+        }
         self.on_disk(LogStore::run_jobs);
+    }
+
+    /// A nearly full disk normally keeps no entry that a snapshot covers. But the followers' disks
+    /// are probably as full, and then have no room for a second copy of the attachments.
+    pub(super) fn spares_followers(&self) -> bool {
+        self.node.is_nearly_full()
+            && self.snapshots.reclaim.is_some()
+            && self.working_bytes() > 0
+            && self.node.configuration().members().nth(1).is_some()
+    }
+
+    /// Drops only the entries whose segments can be removed, and waits a limited time for the
+    /// followers that need them. Returns whether it waits.
+    pub(super) fn release_log_for_space(&mut self) -> bool {
+        let segments = self.log.segments_before(self.node.status().snapshot, 0);
+        let Some((through, _)) = segments.filter(|_| self.spares_followers()) else { return false };
+        match self.snapshots.reclaim.as_ref().is_some_and(|it| it.held_checks < HELD_CHECKS_MAX) {
+            true => self.node.release_log(through),
+            false => self.node.discard_log(through),
+        }
+        self.node.status().compacted < through
     }
 
     /// Removes snapshots that a follower has finished fetching, or that a crash has left behind.

@@ -334,7 +334,8 @@ impl<M: StateMachine> Replica<M> {
             Ok(snapshot) => {
                 self.snapshots.space.on_written(self.node.status().snapshot_bytes);
                 self.snapshots.purge.on_written();
-                self.node.on_snapshot_written(snapshot);
+                self.node.on_snapshot_written_and(snapshot, !self.spares_followers());
+                self.release_log_for_space();
                 self.snapshots.reclaim.iter_mut().for_each(Reclaim::on_written);
                 let log_from = self.node.status().compacted.next();
                 let (index, bytes) = (snapshot.position.index, snapshot.bytes);

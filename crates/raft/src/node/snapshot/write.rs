@@ -77,6 +77,11 @@ impl Node {
     /// The snapshot that was asked for is durable under its name, and was read back from the disk.
     /// The log behind it may go now, and not before.
     pub fn on_snapshot_written(&mut self, snapshot: SnapshotId) {
+        self.on_snapshot_written_and(snapshot, true);
+    }
+
+    /// Without `compacts`, the owner releases the log.
+    pub(crate) fn on_snapshot_written_and(&mut self, snapshot: SnapshotId, compacts: bool) {
         let begun = self.snapshots.writing.take_if(|(position, _)| *position == snapshot.position);
         let Some((_, bytes)) = begun else { return };
         // A snapshot that an install overtook is older than the state here.
@@ -86,7 +91,9 @@ impl Node {
             self.snapshots.begun_bytes = bytes;
             self.snapshots.next_due(&self.config);
             let intact_through = self.repair.intact_through();
-            self.compact(bytes);
+            if compacts {
+                self.compact(bytes);
+            }
             self.compact_corrupt_entries();
             self.on_corrupt_entries_compacted(intact_through);
             self.assert_invariants();
@@ -168,9 +175,14 @@ impl Node {
     /// Compacts the log up to `index`, as far as an intact snapshot covers it and no follower needs
     /// it.
     pub(crate) fn release_log(&mut self, index: Index) {
+        self.discard_log(index.min(self.kept_after().unwrap_or(index)));
+    }
+
+    /// The same, even if a follower needs it.
+    pub(crate) fn discard_log(&mut self, index: Index) {
         let intact = self.snapshots.offerable().filter(|_| self.snapshots.may_apply());
         let Some(snapshot) = intact else { return };
-        self.compact_to(index.min(self.kept_after().unwrap_or(index)).min(snapshot.position.index));
+        self.compact_to(index.min(snapshot.position.index));
         self.assert_invariants();
     }
 
