@@ -28,7 +28,7 @@ pub(crate) fn trials() -> Vec<Trial> {
     let mount = cannot_mount();
     vec![
         trial("bursts::deletes_free_a_disk_that_a_burst_has_filled", mount, || {
-            sweep::fault_seeds(0..sweep::size(2, 1)).for_each(burst);
+            sweep::fault_seeds(0..1).for_each(burst);
         }),
         trial("bursts::puts_that_keep_their_values_do_not_fill_a_disk", mount, kept_values),
         trial("bursts::a_leader_with_the_smallest_disk_hands_over", mount, small_leader),

@@ -209,9 +209,10 @@ impl<M: StateMachine> Replica<M> {
         if self.snapshots.space.is_plentiful || self.working_bytes() == 0 {
             return None;
         }
+        let allocating = self.log.allocating_bytes();
         let (store, space) = (&self.snapshots.store, &self.snapshots.space);
         let all = store.free_bytes().saturating_add(store.reserved_bytes() + space.replaced_bytes);
-        Some(all.saturating_sub(self.promised_bytes()))
+        Some(all.saturating_sub(self.promised_bytes().saturating_add(allocating)))
     }
 
     /// Must precede the write of these entries, which may make the log allocate a segment.

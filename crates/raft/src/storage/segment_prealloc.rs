@@ -77,6 +77,20 @@ impl LogStore {
         Some(DeleteReserve { as_leader: keep(3 * quarter), as_follower: keep(quarter) })
     }
 
+    /// The space that a thread is allocating for the next segment, and that may still look free.
+    pub(crate) fn allocating_bytes(&mut self) -> u64 {
+        let Some(at) = self.job_threads.iter().position(|it| it.makes_segment) else { return 0 };
+        let done = match self.job_threads.get(at).map(|it| it.done.try_recv()) {
+            Some(Err(mpsc::TryRecvError::Empty)) => return self.options.segment_bytes,
+            ended => ended.and_then(Result::ok),
+        };
+        self.job_threads.remove(at);
+        if let Some(Err(error)) = done.map(|done| self.take_over(done)) {
+            self.fail_with(error);
+        }
+        0
+    }
+
     /// With less free space than this, not even deletes may fit. Only then does the log take space
     /// that the next snapshot needs.
     pub(crate) fn last_resort_bytes(&self) -> u64 {
