@@ -232,7 +232,8 @@ fn a_damaged_dictionary_or_checkpoint_of_a_single_server_costs_nothing() {
     filled.cluster.sh("kvctl wal verify --data s1").expect_code(0);
 
     flip_bit(&filled.files("s1", "parity").pop().unwrap(), 500);
-    filled.cluster.sh("kvctl wal verify --data s1").expect_text(10, ".parity");
+    let verified = filled.cluster.sh("kvctl wal verify --data s1").expect_code(10);
+    assert!(verified.stdout.contains(".parity"), "{}", verified.stdout);
 }
 
 #[test]

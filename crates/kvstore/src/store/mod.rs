@@ -48,6 +48,7 @@ pub(crate) mod cost;
 pub mod counts;
 #[cfg(feature = "service")]
 pub(crate) mod damage;
+#[cfg(feature = "service")]
 mod digest;
 #[cfg(feature = "service")]
 mod execute;
@@ -78,6 +79,7 @@ mod tests;
 mod tree;
 #[cfg(feature = "service")]
 mod value;
+#[cfg(feature = "service")]
 mod value_order;
 #[cfg(feature = "service")]
 mod view;
