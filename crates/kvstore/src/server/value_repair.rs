@@ -84,7 +84,7 @@ pub(super) async fn repair(server: SharedServer) {
     }
 }
 
-/// Whoever reads the log may have no permission for the keys.
+/// With authentication, the server logs no keys, because the log has no access control per key.
 fn names_for_log(local: &LocalMember, versions: &[&Record]) -> String {
     if local.store().is_none_or(|store| store.auth().is_enabled()) {
         return "`kvctl status` shows their keys to users who may read them".to_owned();
