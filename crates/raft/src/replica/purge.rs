@@ -56,8 +56,9 @@ struct Run {
     /// The last attempt to write a snapshot began during this run, and has succeeded.
     has_snapshot: bool,
     is_removing: bool,
-    /// Damaged attachments remained when the removal began, and whether it has ended since.
+    /// Damaged attachments remained when the removal began.
     is_partial: bool,
+    /// The removal has ended. Only a partial run continues after that.
     has_removed: bool,
 }
 
