@@ -204,15 +204,17 @@ impl<M: StateMachine> Replica<M> {
         self.next_snapshot_bytes().saturating_add(attached)
     }
 
-    /// The space beyond that, if it is scarce and the state machine has attachments.
-    fn unpromised_bytes(&mut self) -> Option<u64> {
+    /// The space beyond that, if it is scarce and the state machine has attachments. It is negative
+    /// if more is promised than the disk has.
+    fn unpromised_bytes(&mut self) -> Option<i128> {
         if self.snapshots.space.is_plentiful || self.working_bytes() == 0 {
             return None;
         }
-        let allocating = self.log.allocating_bytes();
+        // Other threads turn promised space into files, so the promises are read first.
+        let promised = self.promised_bytes().saturating_add(self.log.allocating_bytes());
         let (store, space) = (&self.snapshots.store, &self.snapshots.space);
-        let all = store.free_bytes().saturating_add(store.reserved_bytes() + space.replaced_bytes);
-        Some(all.saturating_sub(self.promised_bytes().saturating_add(allocating)))
+        let all = store.available_bytes().saturating_add(space.replaced_bytes);
+        Some(i128::from(all) - i128::from(promised))
     }
 
     /// Must precede the write of these entries, which may make the log allocate a segment.
@@ -222,9 +224,9 @@ impl<M: StateMachine> Replica<M> {
     }
 
     /// Returns the unpromised space.
-    fn limit_log(&mut self) -> Option<u64> {
+    fn limit_log(&mut self) -> Option<i128> {
         let unpromised = self.unpromised_bytes();
-        self.log.may_grow = unpromised.is_none_or(|bytes| bytes >= self.log.segment_bytes());
+        self.log.may_grow = unpromised.is_none_or(|bytes| bytes >= self.log.segment_bytes().into());
         unpromised
     }
 
@@ -232,7 +234,8 @@ impl<M: StateMachine> Replica<M> {
     /// only commands that make the state smaller: without a snapshot the log could never be
     /// shortened.
     pub(super) fn update_free_bytes(&mut self) {
-        let (unpromised, segment) = (self.limit_log(), self.log.segment_bytes());
+        let (balance, segment) = (self.limit_log(), self.log.segment_bytes());
+        let unpromised = balance.map(|bytes| u64::try_from(bytes).unwrap_or(0));
         let (room, kept) = self.on_disk(|log| (log.free_bytes(), log.kept()));
         let mut reserve = kept.unwrap_or(DeleteReserve { as_leader: 0, as_follower: 0 });
         if let Some(bytes) = unpromised {
@@ -253,6 +256,10 @@ impl<M: StateMachine> Replica<M> {
         }
         let is_nearly_full = kept.is_some() || is_short || reserve.as_leader > 0;
         self.node.set_free_bytes_with_reserve(room, is_nearly_full.then_some(reserve));
+        // A follower that lags at an election would otherwise accept all entries of the old term.
+        if balance.is_some_and(|bytes| -bytes > (self.working_bytes() / 2).into()) {
+            self.node.withhold_earlier_terms_reserve();
+        }
     }
 
     /// Looks at the disk now and then.

@@ -71,6 +71,12 @@ impl SnapshotStore {
         self.reserved.bytes()
     }
 
+    /// The free and the reserved space. A concurrent change of the reserve never raises the sum.
+    pub(crate) fn available_bytes(&self) -> u64 {
+        let (before, free) = (self.reserved_bytes(), self.free_bytes());
+        free.saturating_add(before.min(self.reserved_bytes()))
+    }
+
     /// What the file of a state of so many bytes takes, at most.
     pub(crate) fn file_bytes_max(&self, state_bytes: u64) -> u64 {
         file_bytes_max(&self.options, state_bytes)

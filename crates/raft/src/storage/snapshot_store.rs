@@ -304,12 +304,9 @@ impl SnapshotStore {
             self.publish(NEXT, stored)?;
             Ok(id)
         });
-        match &written {
-            Ok(_) => self.reserved.set_bytes(0),
-            // The first error is the one to tell.
-            Err(_) => drop(
-                self.open_reserved().and_then(|(file, _)| self.trim_reserved(&*file, reserved)),
-            ),
+        if written.is_err() {
+            // The first error is the one to report.
+            let _ = self.open_reserved().and_then(|(file, _)| self.trim_reserved(&*file, reserved));
         }
         written
     }
@@ -329,6 +326,8 @@ impl SnapshotStore {
         out.set_state_version(version);
         out.list(listed)?;
         state(&mut out)?;
+        // The rest of the reserve becomes free space now, and must not count twice.
+        self.reserved.set_bytes(0);
         out.finish()
     }
 

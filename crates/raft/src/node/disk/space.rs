@@ -92,6 +92,11 @@ impl Node {
             SpaceState { earlier_terms_reserve: bytes, earlier_terms_left: bytes, ..self.space };
     }
 
+    /// Refuses entries of earlier terms like any others, until the free space is set again.
+    pub(crate) fn withhold_earlier_terms_reserve(&mut self) {
+        self.space.earlier_terms_left = 0;
+    }
+
     /// How many bytes of entries a leader can add, without the reserve for deletes.
     #[must_use]
     pub fn free_bytes(&self) -> u64 {
