@@ -2,9 +2,7 @@
 
 #![no_main]
 
-#[path = "../../crates/cli/src/snapshot/etcd/bolt.rs"]
-#[allow(dead_code, reason = "the target only reads buckets")]
-mod bolt;
+use etcdfile::bolt;
 
 const PAGE_BYTES: usize = 512;
 

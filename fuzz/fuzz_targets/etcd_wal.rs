@@ -2,10 +2,7 @@
 
 #![no_main]
 
-#[path = "../../crates/cli/src/etcd/takeover/wal.rs"]
-#[allow(dead_code, reason = "the target only reads logs")]
-mod wal;
-
+use etcdfile::wal;
 use prost::Message;
 
 /// Each record is a byte for its type, a byte for its length, and its data. The type 4, a checksum,

@@ -27,8 +27,8 @@
 //!
 //! The client library finds the leader, retries requests, and distinguishes a rejected write from
 //! one whose outcome is unknown. The `kvstore` crate also enforces limits and parses the
-//! configuration. The takeover of etcd's data, continuous backups, imports and the supervision of a
-//! locked command are in this crate, and have no Rust API.
+//! configuration. The `migration` crate converts etcd's data. Continuous backups, imports and the
+//! supervision of a locked command are in this crate, and have no Rust API.
 
 #![cfg_attr(test, allow(clippy::disallowed_methods, reason = "most tests have no value files"))]
 
@@ -49,7 +49,6 @@ mod file_kind;
 mod help;
 mod invocation;
 mod lock;
-mod memory;
 mod output;
 mod password;
 mod pipeline;
@@ -79,7 +78,7 @@ use context::CommandContext;
 use exit::Exit;
 use failure::Failure;
 use invocation::Invocation;
-use output::Format;
+use output::{Format, print_text};
 use signals::Signals;
 
 pub use help::set_manual;
@@ -128,9 +127,9 @@ fn run(cli: Cli) -> Result<(), Failure> {
         // `main` has passed etcd's flags on if no option stood before them.
         Command::Etcd(_) => Err(Failure::usage("kvctl's options do not apply to `kvctl etcd`")
             .hint("start the line with `kvctl etcd`; to list its flags, run: kvctl etcd --help")),
-        Command::Help(args) => print(&help::explain(&args.topic)?),
-        Command::Version => print(&version::text()),
-        Command::Completions(args) => print(&completion::script(&args.shell)?),
+        Command::Help(args) => print_text(&help::explain(&args.topic)?),
+        Command::Version => print_text(&version::text()),
+        Command::Completions(args) => print_text(&completion::script(&args.shell)?),
         Command::Man(args) => help::write_pages(&args.directory),
         Command::Backup(args) => backup::run(&global, args.command),
         Command::Wal(args) => wal::run(&global, args),
@@ -161,12 +160,6 @@ async fn until_interrupted(global: &Global, command: Command) -> Result<(), Fail
         signals.next().await;
     };
     commands::run_until(signal, &context, command, &TypedCommand::of_process()).await
-}
-
-fn print(text: &str) -> Result<(), Failure> {
-    let mut stdout = anstream::stdout().lock();
-    stdout.write_all(text.as_bytes())?;
-    Ok(stdout.flush()?)
 }
 
 /// Tells a failure on stderr.

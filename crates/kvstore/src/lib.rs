@@ -73,6 +73,9 @@ mod compat;
 pub mod config;
 #[cfg(feature = "server")]
 #[doc(hidden)]
+pub mod escape;
+#[cfg(feature = "server")]
+#[doc(hidden)]
 pub mod etcd_file;
 #[cfg(feature = "server")]
 #[doc(hidden)]

@@ -4,12 +4,14 @@ use super::Violation;
 use super::source::Source;
 
 /// For each package of the workspace, the packages of the workspace that it may use.
-const MAY_USE: [(&str, &[&str]); 13] = [
+const MAY_USE: [(&str, &[&str]); 15] = [
     ("crates/wal/", &["wal"]),
     ("crates/raft/", &["wal"]),
-    ("crates/kvstore/", &["raft", "wal"]),
+    ("crates/etcdfile/", &[]),
+    ("crates/kvstore/", &["etcdfile", "raft", "wal"]),
     ("crates/kvhttp/", &["kvstore"]),
-    ("crates/cli/", &["kvhttp", "kvstore", "raft", "wal"]),
+    ("crates/migration/", &["etcdfile", "kvhttp", "kvstore", "raft", "wal"]),
+    ("crates/cli/", &["etcdfile", "kvhttp", "kvstore", "migration", "raft", "wal"]),
     // Some benches put whole clusters to work, with the harness that the suites have.
     ("benches/", &["kvctl", "kvstore", "raft", "verify", "wal"]),
     ("tests/", &["kvctl", "kvhttp", "kvstore", "model", "raft", "tidy", "wal"]),
@@ -22,8 +24,20 @@ const MAY_USE: [(&str, &[&str]); 13] = [
     ("tests/tidy/", &[]),
 ];
 
-const PACKAGES: [&str; 10] =
-    ["wal", "raft", "kvstore", "kvhttp", "kvctl", "benches", "verify", "model", "sim", "tidy"];
+const PACKAGES: [&str; 12] = [
+    "wal",
+    "raft",
+    "kvstore",
+    "kvhttp",
+    "etcdfile",
+    "migration",
+    "kvctl",
+    "benches",
+    "verify",
+    "model",
+    "sim",
+    "tidy",
+];
 
 /// A package uses only those below it. A package may name itself, which is how its own tests turn
 /// on one of its features.

@@ -1,15 +1,15 @@
 //! Translates `--name` and the `--initial-*` flags: who this server is, and whether it bootstraps a
 //! cluster, joins one, or is a member already.
 
-use std::net::ToSocketAddrs;
 use std::path::PathBuf;
 
 use kvstore::config::Url;
+use migration::names::{
+    DEFAULT_NAME, DEFAULT_TOKEN, InitialMember, cluster_name, is_same_endpoint,
+    parse_initial_cluster, server_id,
+};
 
 use super::directory::{Contents, Membership};
-use super::names::{
-    DEFAULT_NAME, DEFAULT_TOKEN, InitialMember, cluster_name, parse_initial_cluster, server_id,
-};
 use super::settings::Settings;
 use super::urls::{PeerListeners, advertised_for};
 use super::{discovery, dns};
@@ -205,14 +205,4 @@ fn listed_members(
         return Err(settings.error(LIST, problem).hint("use the same URL in both"));
     }
     Ok((me, others))
-}
-
-/// Like etcd, this accepts a host name in one URL and its address in the other.
-pub(crate) fn is_same_endpoint(one: &Url, other: &Url) -> bool {
-    let resolve = |url: &Url| url.address.to_socket_addrs().map(Vec::from_iter).unwrap_or_default();
-    one == other
-        || one.has_tls == other.has_tls && {
-            let addresses = resolve(other);
-            resolve(one).iter().any(|address| addresses.contains(address))
-        }
 }

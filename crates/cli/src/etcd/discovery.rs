@@ -3,9 +3,9 @@
 use std::io;
 
 use kvstore::config::Url;
+use migration::names::{InitialMember, is_same_endpoint, parse_initial_cluster};
 
-use super::cluster::{ADVERTISE, is_same_endpoint};
-use super::names::{InitialMember, parse_initial_cluster};
+use super::cluster::ADVERTISE;
 use super::settings::Settings;
 use crate::failure::Failure;
 

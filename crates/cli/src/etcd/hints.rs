@@ -1,9 +1,9 @@
 //! Rewords the server's advice for an operator who uses etcd's flags and `etcdctl`.
 
 use kvstore::server::{EtcdData, Field, Record, ServeError, etcd_cluster_id};
+use migration::names::{DEFAULT_NAME, server_id};
 
 use super::cluster::{Cluster, data_directory};
-use super::names::{DEFAULT_NAME, server_id};
 use super::settings::Settings;
 use super::translation::Translation;
 use crate::commands::serve;

@@ -25,7 +25,6 @@ mod help;
 mod hints;
 mod log;
 mod log_rotation;
-pub(crate) mod names;
 mod policy;
 mod registry;
 mod settings;
@@ -48,7 +47,6 @@ use kvstore::server::{Record, TakenId, check_certificates};
 use kvstore::store::FeatureLevel;
 
 use self::arguments::{Action, Variables};
-pub(crate) use self::cluster::is_same_endpoint;
 use self::cluster::{Start, data_directory};
 use self::directory::Contents;
 use self::hints::Hints;
@@ -58,6 +56,7 @@ use crate::args::{self, variables};
 use crate::commands::serve::{self, Server, StartedWhen};
 use crate::exit::Exit;
 use crate::failure::Failure;
+use crate::output::print_text;
 use crate::signals::EarlySignals;
 
 /// Returns etcd's flags if the command line, with the program's name, is etcd's.
@@ -73,8 +72,8 @@ pub(crate) fn flags_of(words: &[OsString]) -> Option<&[OsString]> {
 pub(crate) fn run(words: &[OsString]) -> Result<(), Failure> {
     let (action, flags) = arguments::parse(words)?;
     let result = match action {
-        Action::Help => return crate::print(&help::help()),
-        Action::Version => return crate::print(&help::version()),
+        Action::Help => return print_text(&help::help()),
+        Action::Version => return print_text(&help::version()),
         Action::PrintConfig => print_config(flags),
         Action::Check => effective(flags).and_then(|settings| takeover::check(&settings)),
         Action::Unfence => effective(flags).and_then(|settings| takeover::unfence(&settings)),
@@ -120,7 +119,7 @@ fn print_config(flags: Settings) -> Result<(), Failure> {
     let checked = check_certificates(&config, &translation.cluster.id);
     warnings.extend(checked.map_err(|error| hints::failure(error, &translation))?);
     print_warnings(&warnings);
-    crate::print(&translation.printed())
+    print_text(&translation.printed())
 }
 
 fn start(flags: Settings) -> Result<(), Failure> {

@@ -5,6 +5,7 @@ use std::ffi::OsString;
 use std::path::Path;
 
 use kvstore::server::blocked_reason;
+use migration::names::{cluster_name, server_id};
 use proptest::prelude::*;
 use proptest::sample::select;
 use proptest::test_runner::RngSeed;
@@ -15,7 +16,6 @@ use super::arguments::{self, Variables};
 use super::directory::{Contents, Membership};
 use super::flags::{self, Group, Kind, Treatment};
 use super::hints::Hints;
-use super::names::{cluster_name, server_id};
 use super::settings::Settings;
 use super::translation::Translation;
 use super::values::Value;

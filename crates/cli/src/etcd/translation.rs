@@ -4,12 +4,12 @@ use std::path::PathBuf;
 
 use kvstore::config::{ConfigError, FullConfig, Source};
 use kvstore::server::etcd_cluster_id;
+use migration::names::{cluster_name, server_id};
 
 use super::cluster::{ADVERTISE, Cluster, Start, data_directory};
 use super::directory::Contents;
 use super::document::Document;
 use super::log;
-use super::names::{cluster_name, server_id};
 use super::settings::Settings;
 use super::tls;
 use super::tuning::Tuning;

@@ -1,7 +1,6 @@
 //! How answers are printed. Data goes to stdout and nothing else does, so that a pipe gets exactly
 //! what was asked for; notes and errors go to stderr.
 
-mod bytes;
 mod table;
 mod time;
 mod wrap;
@@ -16,10 +15,17 @@ use serde_json::Value;
 
 use crate::failure::Failure;
 
-pub(crate) use self::bytes::{visible, visible_short};
 pub(crate) use self::table::{Table, described, fitted};
 pub(crate) use self::time::{utc_minute, whole_seconds};
 pub(crate) use kvstore::config::format_size as size;
+pub(crate) use kvstore::escape::{visible, visible_short};
+
+/// Writes text to stdout.
+pub(crate) fn print_text(text: &str) -> Result<(), Failure> {
+    let mut stdout = anstream::stdout().lock();
+    stdout.write_all(text.as_bytes())?;
+    Ok(stdout.flush()?)
+}
 
 /// What `-o` chooses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]

@@ -3,9 +3,9 @@
 use std::path::{Path, PathBuf};
 
 use kvstore::config::{Url, ip_of, is_loopback, port_of, with_port};
+use migration::names::InitialMember;
 
 use super::target::EtcdFlags;
-use crate::etcd::names::InitialMember;
 use crate::quote::quoted;
 
 const PEER_TLS_FLAGS: &str = " --peer-cert-file CERT --peer-key-file KEY --peer-trusted-ca-file CA";

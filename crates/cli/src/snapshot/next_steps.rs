@@ -3,12 +3,12 @@
 use std::path::{Path, PathBuf};
 
 use kvstore::config::{FullConfig, Source, is_loopback, port_of, with_port};
+use migration::names::{InitialMember, server_id};
 use raft::storage::RestoreOptions;
 
 use super::etcd_steps;
 use super::target::RestoreTarget;
 use crate::commands::serve::DEFAULT_HTTP_ADDRESS;
-use crate::etcd::names::{InitialMember, server_id};
 use crate::invocation::Invocation;
 use crate::quote::quoted;
 

@@ -6,14 +6,14 @@ use std::path::{Path, PathBuf};
 use kvstore::config::{FullConfig, Source, Url};
 use kvstore::server::ServeError;
 use kvstore::server::layout::Layout;
+use migration::names::is_same_endpoint;
+use migration::names::{
+    DEFAULT_NAME, DEFAULT_TOKEN, InitialMember, cluster_name, parse_initial_cluster, server_id,
+};
 use raft::node::NodeId;
 use raft::storage::RestoreOptions;
 
 use crate::args::{Global, RestoreArgs};
-use crate::etcd::is_same_endpoint;
-use crate::etcd::names::{
-    DEFAULT_NAME, DEFAULT_TOKEN, InitialMember, cluster_name, parse_initial_cluster, server_id,
-};
 use crate::exit::Exit;
 use crate::failure::Failure;
 

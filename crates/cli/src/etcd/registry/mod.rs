@@ -9,12 +9,12 @@ mod tls;
 use std::io::{self, Write};
 use std::time::Duration;
 
+use migration::names::{InitialMember, parse_initial_cluster};
 use ring::digest::{SHA256, digest};
 use tokio::time::{sleep, timeout};
 
 use self::client::{Client, Connector};
 use super::flags;
-use super::names::{InitialMember, parse_initial_cluster};
 use super::settings::{Setting, Settings};
 use crate::failure::Failure;
 use crate::runtime::block_on;

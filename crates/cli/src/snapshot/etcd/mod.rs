@@ -3,24 +3,8 @@
 //! Opening a file verifies all of it and builds an index of the current keys. Values stay in the
 //! file until they are printed or restored. A takeover reads etcd's database with the same code.
 //! See `docs/decisions/etcd.md#snapshot-files`.
-//!
-//! | file | contents |
-//! |---|---|
-//! | `bolt.rs` | pages and buckets |
-//! | `records.rs` | the protobuf messages in the buckets |
-//! | `contents.rs`, `keys.rs`, `auth.rs` | the conversion of each bucket |
-//! | `findings.rs` | what exceeds a limit, or is changed |
-//! | `report.rs` | the output of `inspect` and `verify` |
 
-mod auth;
-pub(crate) mod bolt;
-pub(crate) mod contents;
-mod findings;
-mod keys;
-mod records;
 mod report;
-#[cfg(test)]
-mod tests;
 
 use std::fs::{File, TryLockError};
 use std::io;
@@ -29,14 +13,13 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::SystemTime;
 
+use etcdfile::bolt::{self, Database, Meta, Source};
 use kvstore::store::{ConversionError, ImportedState, KeyVersion, Store};
 use kvstore::value_files::ValueFiles;
+use migration::database::{Buckets, Contents, Finding, HistoryError, Kind, MODIFIED};
 use ring::digest::{Context, SHA256, SHA256_OUTPUT_LEN};
 use serde_json::Value;
 
-use self::bolt::{Database, Meta, Source};
-use self::contents::{Buckets, Contents, HistoryError};
-use self::findings::{Finding, Kind};
 use super::console::Console;
 use crate::args::HashCheckArgs;
 use crate::exit::Exit;
@@ -156,7 +139,7 @@ impl EtcdSnapshot {
 
     /// The number of current keys.
     pub(super) fn key_count(&self) -> u64 {
-        self.contents.keys.len()
+        self.contents.keys.count()
     }
 
     /// The total size of the current keys and values.
@@ -185,7 +168,7 @@ impl EtcdSnapshot {
             Ok(None)
         };
         let needed = self.contents.memory_bytes();
-        if crate::memory::limit_bytes().is_some_and(|limit| limit < needed) {
+        if migration::memory::limit_bytes().is_some_and(|limit| limit < needed) {
             return without(&format!("it needs {} of memory", size(needed)));
         }
         let failed = |error| failure(&self.path, error);
@@ -209,7 +192,7 @@ impl EtcdSnapshot {
         let metadata = self.file.metadata()?;
         match (metadata.len(), metadata.modified().ok()) == (self.bytes, self.modified) {
             true => Ok(()),
-            false => Err(io::Error::other(keys::MODIFIED)),
+            false => Err(io::Error::other(MODIFIED)),
         }
     }
 

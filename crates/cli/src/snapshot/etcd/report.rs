@@ -3,11 +3,10 @@
 
 use std::io::{self, Write};
 
+use migration::database::{Contents, Finding, Member};
 use serde_json::{Value, json};
 
 use super::EtcdSnapshot;
-use super::contents::{Contents, Member};
-use super::findings::Finding;
 use crate::failure::Failure;
 use crate::output::{Answer, visible};
 use crate::snapshot::console::Console;
@@ -38,10 +37,8 @@ impl EtcdSnapshot {
     }
 }
 
-impl Member {
-    fn role(&self) -> &'static str {
-        if self.is_learner { "learner" } else { "voter" }
-    }
+fn role(member: &Member) -> &'static str {
+    if member.is_learner { "learner" } else { "voter" }
 }
 
 struct Description<'a>(&'a EtcdSnapshot);
@@ -64,7 +61,7 @@ impl Answer for Description<'_> {
         writeln!(out, "auth      {enabled}; users: {users}, roles: {roles}")?;
         for member in members {
             let line = format!("{} {}", member.name, member.peer_urls.join(","));
-            writeln!(out, "member    {}, {}", visible(line.as_bytes()), member.role())?;
+            writeln!(out, "member    {}, {}", visible(line.as_bytes()), role(member))?;
         }
         let live_bytes = self.0.live_bytes();
         writeln!(out, "bytes     {bytes}, of which {live_bytes} are current keys and values")?;
@@ -77,7 +74,7 @@ impl Answer for Description<'_> {
         let (state, auth) = (&contents.state, contents.state.auth());
         let member = |it: &Member| {
             let address = it.peer_urls.join(",");
-            json!({ "id": it.name, "address": address, "part": it.role() })
+            json!({ "id": it.name, "address": address, "part": role(it) })
         };
         json!({
             "file": path.display().to_string(),

@@ -1,0 +1,153 @@
+//! Runs the [takeover](migration::takeover) of etcd's data with etcd's flags.
+
+use std::num::NonZeroU32;
+use std::path::{Path, PathBuf};
+
+use kvstore::config::FullConfig;
+use kvstore::server::{StandaloneTls, check_certificates};
+use kvstore::store::Ttl;
+use migration::takeover::{self, Error, Flags, Identity, Options, Progress, Takeover};
+
+use super::cluster::data_directory;
+use super::directory::{Contents, Membership};
+use super::settings::Settings;
+use super::translation::Translation;
+use super::urls::PeerListeners;
+use super::{hints, log};
+use crate::commands::startup::Reporter;
+use crate::exit::Exit;
+use crate::failure::Failure;
+use crate::output::print_text;
+use crate::runtime::block_on;
+use crate::signals::{EarlySignals, ServerSignal, ServerSignals};
+
+/// What the caller does next.
+pub(super) enum Outcome {
+    /// It starts the server, which reports this JSON to the members that still have etcd's data.
+    Serve(Option<String>),
+    /// A signal has ended the takeover. It continues at the next start.
+    Stop,
+}
+
+/// Takes over etcd's data, if the data directory has any.
+pub(super) fn run(settings: &Settings) -> Result<Outcome, Failure> {
+    let options = options(settings)?;
+    let explain = |failure: Failure| match options.is_fenced() {
+        true => failure.verbatim("the takeover has begun, and continues at the next start"),
+        false => {
+            failure.verbatim("etcd's files are unchanged, and etcd can be started on them again")
+        }
+    };
+    if takeover::is_due(&options)? && !take_over(settings, &options).map_err(explain)? {
+        return Ok(Outcome::Stop);
+    }
+    Ok(Outcome::Serve(takeover::finish(&options)?))
+}
+
+/// Returns false after a signal.
+fn take_over(settings: &Settings, options: &Options) -> Result<bool, Failure> {
+    let takeover = Takeover::open(options, settings).map_err(|error| match error {
+        Error::ForcedTooLate => with_advice(settings.error("force-new-cluster", &error), &error),
+        other => other.into(),
+    })?;
+    let (translation, _) = translate(settings, &takeover.identity())?;
+    let reporter = Reporter::new(&translation.args, log::output(settings)?);
+    let progress = |step: Progress<'_>| match step {
+        Progress::Log(level, message) => reporter.log(level, "takeover", message),
+        Progress::Ready(status) => reporter.on_ready(status),
+    };
+    block_on(async {
+        let mut signals = ServerSignals::listen(EarlySignals::hold())?;
+        let stop = async { while let ServerSignal::Reload(_) = signals.next().await {} };
+        tokio::select! {
+            result = takeover.run(&progress) => Ok(result.map(|()| true)?),
+            () = stop => Ok(false),
+        }
+    })
+}
+
+/// `--check`.
+pub(super) fn check(settings: &Settings) -> Result<(), Failure> {
+    let (options, mut lines) = (options(settings)?, Vec::new());
+    let verdict = block_on(async { Ok(takeover::check(&options, settings, &mut lines).await?) });
+    lines.iter().try_for_each(|line| print_text(&format!("{line}\n"))).and(verdict)
+}
+
+/// `--unfence`.
+pub(super) fn unfence(settings: &Settings) -> Result<(), Failure> {
+    let options = options(settings)?;
+    print_text(&(block_on(async { Ok(takeover::unfence(&options, settings).await?) })? + "\n"))
+}
+
+fn options(settings: &Settings) -> Result<Options, Failure> {
+    let peers = PeerListeners::new(settings)?;
+    Ok(Options {
+        data: data_directory(settings),
+        wal_dir: settings.text("wal-dir").map(PathBuf::from),
+        forces_new_cluster: settings.is_set("force-new-cluster"),
+        ttl_min: ttl_min(settings),
+        peers_have_tls: peers.has_tls,
+        peer_addresses: peers.bound_addresses(),
+        plaintext_peer_addresses: peers.plaintext,
+        checks_peer_source: !settings.is_set("peer-skip-client-san-verification"),
+    })
+}
+
+/// etcd's shortest TTL is one and a half election timeouts, in whole heartbeats.
+fn ttl_min(settings: &Settings) -> Ttl {
+    let number = |flag, default| {
+        settings
+            .number(flag)
+            .and_then(|it| u32::try_from(it).ok())
+            .filter(|it| *it > 0)
+            .unwrap_or(default)
+    };
+    let (heartbeat_ms, election_ms) =
+        (number("heartbeat-interval", 100), number("election-timeout", 1000));
+    let ttl_ms = ((election_ms / heartbeat_ms).saturating_mul(3) / 2).saturating_mul(heartbeat_ms);
+    Ttl(NonZeroU32::new(ttl_ms.div_ceil(1000)).unwrap_or(NonZeroU32::MIN))
+}
+
+/// The settings that the server of this member will have.
+fn translate(settings: &Settings, me: &Identity) -> Result<(Translation, FullConfig), Failure> {
+    let Identity { id, cluster, address } = me.clone();
+    let contents = Contents::Member(Membership { id, cluster, address });
+    // The start of the server repeats the warnings.
+    let translation = Translation::new(settings.clone(), contents, &mut Vec::new())?;
+    let config = translation.configuration();
+    let config = config.map_err(|error| hints::failure(error.into(), &translation))?;
+    Ok((translation, config))
+}
+
+fn invalid(failure: Failure) -> Error {
+    Error::Flags(failure.to_string())
+}
+
+impl Flags for Settings {
+    fn configure(&self, me: &Identity) -> Result<FullConfig, Error> {
+        Ok(translate(self, me).map_err(invalid)?.1)
+    }
+
+    fn check_certificates(&self, me: &Identity) -> Result<(), Error> {
+        let (translation, config) = translate(self, me).map_err(invalid)?;
+        let checked = check_certificates(&config, &me.id).map(drop);
+        checked.map_err(|error| invalid(hints::failure(error, &translation)))
+    }
+
+    fn load_tls(&self, me: &Identity, directory: &Path) -> Result<StandaloneTls, Error> {
+        let (translation, config) = translate(self, me).map_err(invalid)?;
+        let loaded = StandaloneTls::load(&config, &me.id, directory);
+        loaded.map_err(|error| invalid(hints::failure(error, &translation)))
+    }
+}
+
+/// The advice may contain the user's keys, in which no command may be rewritten.
+fn with_advice(failure: Failure, error: &Error) -> Failure {
+    error.advice().into_iter().fold(failure, Failure::verbatim)
+}
+
+impl From<Error> for Failure {
+    fn from(error: Error) -> Failure {
+        with_advice(Failure::from_text(Exit::Unexpected, &error.to_string()), &error)
+    }
+}

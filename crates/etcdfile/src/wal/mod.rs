@@ -1,0 +1,300 @@
+//! A read-only parser of etcd's write-ahead log, which trusts nothing in its files.
+//!
+//! ```text
+//! frame    u64, little endian: a record's size; with the top bit, the top byte is its padding
+//! record   protobuf: type, CRC-32C of the data of all records so far, data
+//! ```
+//!
+//! A frame of size 0 ends a segment, which is preallocated with zeros.
+
+#![allow(missing_docs, reason = "the fields of the messages have the names of etcd's")]
+
+#[cfg(test)]
+mod tests;
+
+use std::io::{self, Read};
+
+use bytes::Bytes;
+use prost::Message;
+
+const METADATA: i64 = 1;
+const ENTRY: i64 = 2;
+const HARD_STATE: i64 = 3;
+const CHECKSUM: i64 = 4;
+const SNAPSHOT: i64 = 5;
+
+/// The type of an entry that has a request.
+pub const NORMAL: i32 = 0;
+
+const FRAME_BYTES: u64 = 8;
+const SECTOR_BYTES: u64 = 512;
+/// etcd recommends at most 10 MiB for a request.
+const RECORD_BYTES_MAX: u64 = 256 << 20;
+/// No log reaches this index or term, and counting on from one could overflow.
+const COUNTER_MAX: u64 = 1 << 62;
+
+/// The reason why a log cannot be read.
+#[derive(Debug, thiserror::Error)]
+pub enum Error {
+    /// A file cannot be read.
+    #[error(transparent)]
+    Io(#[from] io::Error),
+    /// A segment violates the format.
+    #[error("{what} at offset {offset}")]
+    Corrupt { offset: u64, what: &'static str },
+    /// The segments are intact, but do not make up a log.
+    #[error("{0}")]
+    Incomplete(String),
+}
+
+#[derive(Message)]
+pub struct Record {
+    #[prost(int64, tag = "1")]
+    pub kind: i64,
+    #[prost(uint32, tag = "2")]
+    pub checksum: u32,
+    #[prost(bytes = "bytes", tag = "3")]
+    pub data: Bytes,
+}
+
+/// Whose log it is.
+#[derive(Clone, Copy, PartialEq, Eq, Message)]
+pub struct Metadata {
+    #[prost(uint64, tag = "1")]
+    pub member: u64,
+    #[prost(uint64, tag = "2")]
+    pub cluster: u64,
+}
+
+/// An entry of the Raft log.
+#[derive(Clone, PartialEq, Message)]
+pub struct EtcdEntry {
+    #[prost(int32, tag = "1")]
+    pub kind: i32,
+    #[prost(uint64, tag = "2")]
+    pub term: u64,
+    #[prost(uint64, tag = "3")]
+    pub index: u64,
+    #[prost(bytes = "bytes", tag = "4")]
+    pub data: Bytes,
+}
+
+#[derive(Clone, Copy, Message)]
+pub struct HardState {
+    #[prost(uint64, tag = "1")]
+    pub term: u64,
+    #[prost(uint64, tag = "3")]
+    pub commit: u64,
+}
+
+/// The position of a snapshot that the member has taken or received.
+#[derive(Clone, Message)]
+pub struct Snapshot {
+    #[prost(uint64, tag = "1")]
+    pub index: u64,
+    #[prost(uint64, tag = "2")]
+    pub term: u64,
+    /// etcd 3.4 has it only in the snapshot's file.
+    #[prost(message, optional, tag = "3")]
+    pub members: Option<ConfState>,
+}
+
+/// The IDs of the members.
+#[derive(Clone, Message)]
+pub struct ConfState {
+    #[prost(uint64, repeated, tag = "1")]
+    pub voters: Vec<u64>,
+    #[prost(uint64, repeated, tag = "2")]
+    pub learners: Vec<u64>,
+}
+
+/// What etcd would restart with.
+#[derive(Debug)]
+pub struct Log {
+    pub metadata: Metadata,
+    pub state: HardState,
+    /// The last snapshot that is known to be committed. A new log has one at index 0.
+    pub snapshot: Snapshot,
+    /// All entries after it. Requests that the database has applied have no data, unless the
+    /// reader was told to [keep](Reader::keeping) it.
+    pub entries: Vec<EtcdEntry>,
+}
+
+impl Log {
+    /// The term and the index of the last entry.
+    pub fn end(&self) -> (u64, u64) {
+        self.entries
+            .last()
+            .map_or((self.snapshot.term, self.snapshot.index), |it| (it.term, it.index))
+    }
+
+    /// The term of the last entry up to `index`. It is 0 if a snapshot has replaced that entry.
+    pub fn term_through(&self, index: u64) -> u64 {
+        let entries = self.entries.iter().map(|entry| (entry.index, entry.term));
+        let known = [(self.snapshot.index, self.snapshot.term)].into_iter().chain(entries);
+        known.take_while(|(at, _)| *at <= index).last().map_or(0, |(_, term)| term)
+    }
+}
+
+/// Reads the segments of one log, oldest first.
+#[derive(Debug, Default)]
+pub struct Reader {
+    applied: u64,
+    keeps: Option<fn(&Bytes) -> bool>,
+    /// `None` before the first record.
+    checksum: Option<u32>,
+    metadata: Option<Metadata>,
+    state: HardState,
+    /// The number of records so far. Snapshots and entries are kept with theirs.
+    records: u64,
+    snapshots: Vec<(u64, Snapshot)>,
+    /// The indexes are consecutive.
+    entries: Vec<(u64, EtcdEntry)>,
+}
+
+impl Reader {
+    /// `applied` is the last entry that the database has applied.
+    pub fn new(applied: u64) -> Reader {
+        Reader { applied, ..Reader::default() }
+    }
+
+    /// Keeps the data of the applied requests for which `keeps` returns true.
+    pub fn keeping(self, keeps: fn(&Bytes) -> bool) -> Reader {
+        Reader { keeps: Some(keeps), ..self }
+    }
+
+    /// Reads the next segment. The last one may end with a torn write, which etcd has not synced
+    /// and so has not acknowledged.
+    pub fn read_segment(&mut self, mut input: impl Read, is_last: bool) -> Result<(), Error> {
+        let mut offset = 0;
+        loop {
+            let corrupt = move |what| Error::Corrupt { offset, what };
+            let torn = |what| if is_last { Ok(()) } else { Err(corrupt(what)) };
+            let frame = match <[u8; 8]>::try_from(read_at_most(&mut input, FRAME_BYTES)?) {
+                Ok(frame) => u64::from_le_bytes(frame),
+                Err(partial) if partial.is_empty() => return Ok(()),
+                Err(_) => return torn("truncated frame"),
+            };
+            let (bytes, padding) = (frame << 8 >> 8, (frame >> 63) * (frame >> 56 & 7));
+            if frame == 0 {
+                return Ok(());
+            }
+            if bytes > RECORD_BYTES_MAX || !(bytes + padding).is_multiple_of(FRAME_BYTES) {
+                return Err(corrupt("invalid size of a record"));
+            }
+            let padded = Bytes::from(read_at_most(&mut input, bytes + padding)?);
+            if (padded.len() as u64) < bytes + padding {
+                return torn("truncated record");
+            }
+            match self.verify(padded.slice(..bytes as usize)) {
+                Some(record) => self.add(record).map_err(corrupt)?,
+                None if has_empty_sector(offset + FRAME_BYTES, &padded) => {
+                    return torn("zeroed record");
+                }
+                None => return Err(corrupt("checksum mismatch")),
+            }
+            offset += FRAME_BYTES + bytes + padding;
+        }
+    }
+
+    fn verify(&mut self, encoded: Bytes) -> Option<Record> {
+        let record = Record::decode(encoded).ok().filter(|record| record.kind != 0)?;
+        let expected = match (record.kind, self.checksum) {
+            // Earlier segments may have been purged.
+            (CHECKSUM, known) => known.unwrap_or(record.checksum),
+            (_, known) => crc32c::crc32c_append(known?, &record.data),
+        };
+        (record.checksum == expected).then(|| {
+            self.checksum = Some(expected);
+            record
+        })
+    }
+
+    fn add(&mut self, Record { kind, data, .. }: Record) -> Result<(), &'static str> {
+        const INVALID: &str = "invalid record";
+        let is_possible = |counters: [u64; 2]| counters.iter().all(|it| *it <= COUNTER_MAX);
+        self.records += 1;
+        match kind {
+            METADATA => {
+                let metadata = Metadata::decode(data).map_err(|_| INVALID)?;
+                if *self.metadata.get_or_insert(metadata) != metadata {
+                    return Err("segment of another member");
+                }
+            }
+            ENTRY => {
+                let entry =
+                    EtcdEntry::decode(data).ok().filter(|it| is_possible([it.term, it.index]));
+                self.add_entry(entry.ok_or(INVALID)?);
+            }
+            HARD_STATE => {
+                let state = HardState::decode(data).ok();
+                self.state = state.filter(|it| is_possible([it.term, it.commit])).ok_or(INVALID)?;
+            }
+            SNAPSHOT => {
+                let snapshot =
+                    Snapshot::decode(data).ok().filter(|it| is_possible([it.term, it.index]));
+                self.snapshots.push((self.records, snapshot.ok_or(INVALID)?));
+            }
+            CHECKSUM => {}
+            _ => return Err("unknown type of record"),
+        }
+        Ok(())
+    }
+
+    /// A repeated index replaces that entry and all later ones. A skipped index follows a received
+    /// snapshot, which `finish` checks.
+    fn add_entry(&mut self, mut entry: EtcdEntry) {
+        let first = self.entries.first().map_or(0, |(_, first)| first.index);
+        let kept = entry.index.checked_sub(first).filter(|kept| *kept <= self.entries.len() as u64);
+        self.entries.truncate(kept.unwrap_or(0) as usize);
+        let is_applied = entry.kind == NORMAL && entry.index <= self.applied;
+        if is_applied && !self.keeps.is_some_and(|keeps| keeps(&entry.data)) {
+            entry.data = Bytes::new();
+        }
+        self.entries.push((self.records, entry));
+    }
+
+    /// The log after the last segment.
+    pub fn finish(self) -> Result<Log, Error> {
+        let Reader { metadata, state, mut snapshots, mut entries, .. } = self;
+        let incomplete = |what: &str| Error::Incomplete(what.to_owned());
+        let metadata = metadata.ok_or_else(|| incomplete("it does not name its member"))?;
+        // After a crash, a received snapshot may be recorded without the state that commits it.
+        snapshots.retain(|(_, snapshot)| snapshot.index <= state.commit);
+        let newest = snapshots.into_iter().max_by_key(|(_, snapshot)| snapshot.index);
+        let (written, snapshot) =
+            newest.ok_or_else(|| incomplete("its first segment is missing"))?;
+        // A received snapshot replaces a log that conflicts with it, also beyond its index.
+        let conflicts =
+            entries.iter().any(|(_, it)| it.index == snapshot.index && it.term != snapshot.term);
+        entries
+            .retain(|(number, it)| it.index > snapshot.index && (!conflicts || *number > written));
+        let entries = Vec::from_iter(entries.into_iter().map(|(_, entry)| entry));
+        if let Some(first) = entries.first().filter(|first| first.index != snapshot.index + 1) {
+            let (from, to) = (snapshot.index + 1, first.index - 1);
+            return Err(incomplete(&format!("the entries {from} to {to} are missing")));
+        }
+        let log = Log { metadata, state, snapshot, entries };
+        match log.end() {
+            (_, last) if last < state.commit => Err(incomplete(&format!(
+                "it ends at entry {last}, but entry {} is committed",
+                state.commit
+            ))),
+            _ => Ok(log),
+        }
+    }
+}
+
+/// The buffer grows with the input, so a false size takes no memory.
+fn read_at_most(input: &mut impl Read, bytes: u64) -> io::Result<Vec<u8>> {
+    let mut buffer = Vec::with_capacity(bytes.min(1 << 20) as usize);
+    input.take(bytes).read_to_end(&mut buffer).map(|_| buffer)
+}
+
+/// Whether the part of `data` in some sector is all zeros, as after a write that did not reach it.
+fn has_empty_sector(offset: u64, data: &[u8]) -> bool {
+    let head_bytes = (SECTOR_BYTES - offset % SECTOR_BYTES).min(data.len() as u64);
+    let (head, rest) = data.split_at(head_bytes as usize);
+    let mut parts = [head].into_iter().chain(rest.chunks(SECTOR_BYTES as usize));
+    parts.any(|part| part.iter().all(|byte| *byte == 0))
+}

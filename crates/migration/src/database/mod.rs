@@ -1,0 +1,19 @@
+//! Converts etcd's database to the state of a store.
+//!
+//! | file | contents |
+//! |---|---|
+//! | `contents.rs`, `keys.rs`, `auth.rs` | the conversion of each bucket |
+//! | `findings.rs` | what exceeds a limit, or is changed |
+//! | `live.rs` | the buckets of a running etcd |
+
+mod auth;
+pub(crate) mod contents;
+mod findings;
+mod keys;
+pub(crate) mod live;
+#[cfg(test)]
+mod tests;
+
+pub use self::contents::{Buckets, Contents, HistoryError, Member, Tables, Visit};
+pub use self::findings::{Finding, Findings, Kind};
+pub use self::keys::{KeyIndex, MODIFIED};

@@ -1,0 +1,159 @@
+//! `--check` and `--unfence`.
+
+use kvstore::config::format_size as size;
+use kvstore::config::{HttpUrl, Scheme, ServerConfig, Url};
+use kvstore::escape::visible_short;
+
+use super::error::Error;
+use super::launch::{Flags, Identity, Options};
+use super::messages::{Peer, Record};
+use super::peers::{Peers, Seen};
+use super::relay::targets;
+use super::source::Lock;
+use super::survey::{Need, Survey};
+
+/// Adds the lines of a report on what a takeover of this member needs, and fails with everything
+/// that would prevent it.
+pub async fn check(
+    options: &Options,
+    flags: &dyn Flags,
+    lines: &mut Vec<String>,
+) -> Result<(), Error> {
+    let directory = options.directory();
+    let member = directory.member.display();
+    if options.has_server() {
+        lines.push(format!("{member} belongs to kvctl already"));
+        return Ok(());
+    }
+    if !directory.has_database() {
+        return Err(Error::NoData(directory.member));
+    }
+    let lock = Lock::take(&directory)?;
+    let survey = Survey::new(options, flags, &lock)?;
+    let Survey { source, record, .. } = &survey;
+    let (contents, etcd) =
+        (&source.contents, if lock.is_etcd_running { "running" } else { "stopped" });
+    let version = contents.version.as_deref().unwrap_or("(unknown version)");
+    lines.extend([
+        format!("cluster  {:x}, etcd {version}", record.origin.cluster),
+        format!(
+            "data     {} keys in {} versions, {} leases, revision {}, without etcd's latest writes",
+            contents.keys.count(),
+            contents.keys.versions,
+            contents.state.leases().count(),
+            contents.state.revision()
+        ),
+        format!("memory   {}", describe(survey.memory, "in total")),
+        format!("disk     {}", describe(survey.disk, "free")),
+    ]);
+    // Invalid flags or certificates are among the problems.
+    let seen = probe(flags, record).await.unwrap_or_default();
+    lines.extend(record.members.iter().map(|peer| {
+        let seen =
+            seen.iter().find(|(other, _)| other.id == peer.id).map(|(_, seen)| seen.describe());
+        let state = if peer.id == record.me() {
+            Some(format!("is this member; etcd is {etcd}"))
+        } else {
+            seen
+        };
+        let (name, role) = (
+            visible_short(peer.name.as_bytes()),
+            if peer.is_learner { "learner" } else { "voter" },
+        );
+        format!(
+            "{role:8} {name} ({:x}) {}",
+            peer.id,
+            state.as_deref().unwrap_or("was not contacted")
+        )
+    }));
+    let warnings = survey.warnings().into_iter().chain(relay_warnings(flags, record));
+    lines.extend(warnings.map(|text| format!("warning: {text}")));
+    survey.verdict(&directory)?;
+    let failing = seen.iter().filter(|(_, it)| matches!(it, Seen::Absent(_) | Seen::Conflict(_)));
+    let names = Vec::from_iter(failing.map(|(peer, _)| visible_short(peer.name.as_bytes())));
+    if !names.is_empty() {
+        return Err(Error::OthersFail(names));
+    }
+    lines.push("kvctl can take over this member".to_owned());
+    Ok(())
+}
+
+/// What may keep this member's clients from being relayed.
+fn relay_warnings(flags: &dyn Flags, record: &Record) -> Vec<String> {
+    let others = || record.members.iter().filter(|it| it.id != record.me() && !it.is_learner);
+    let is_closed = |url: &&Url| others().all(|peer| targets(peer, url.has_tls).is_empty());
+    let identity = Identity::of(record);
+    let Ok(config) = flags.configure(&identity) else { return Vec::new() };
+    let listeners = config.server(&identity.id).map_or(&[][..], ServerConfig::http_listeners);
+    let url = |it: &HttpUrl| Url {
+        has_tls: it.scheme == Some(Scheme::Https),
+        address: it.address.clone(),
+    };
+    let urls = Vec::from_iter(listeners.iter().filter(|it| !it.is_unix).map(url));
+    let closed = urls.iter().filter(|_| others().count() > 1).filter(is_closed);
+    let warn = |url| {
+        format!(
+            "clients of {url} are not served until a majority runs kvctl, because no other member \
+             advertises a client URL to which they can be relayed"
+        )
+    };
+    let mut warnings = Vec::from_iter(closed.map(warn));
+    if others().count() > 1 && urls.iter().any(|url| url.has_tls) {
+        warnings.push(
+            "until a majority runs kvctl, TLS clients of this member get the certificate of \
+             another one, which must also name the host that they use"
+                .to_owned(),
+        );
+    }
+    warnings
+}
+
+fn describe((needed, found): Need, found_is: &str) -> String {
+    let found = found.map(|found| format!(", of {} {found_is}", size(found)));
+    format!("needs about {}{}", size(needed), found.unwrap_or_default())
+}
+
+/// Lets etcd start again on a member whose takeover has not finished, and returns a message
+/// for the operator.
+///
+/// This withdraws the member's votes, which is safe only if no member uses them later.
+pub async fn unfence(options: &Options, flags: &dyn Flags) -> Result<String, Error> {
+    let directory = options.directory();
+    let (member, record) = (directory.member.display(), directory.read_record()?);
+    if options.has_server() || record.as_ref().is_some_and(|record| record.decided.is_some()) {
+        return Err(Error::Finished("this member".to_owned()));
+    }
+    if !directory.is_fenced() {
+        return match directory.has_database() {
+            true => Ok(format!("{member} is not fenced, and etcd can start on it")),
+            false => Err(Error::NoData(directory.member)),
+        };
+    }
+    let lock = Lock::take(&directory)?;
+    if lock.is_etcd_running {
+        return Err(Error::Running("this member".to_owned()));
+    }
+    let others = match record {
+        Some(record) => probe(flags, &record).await?,
+        None => Vec::new(),
+    };
+    for (peer, seen) in others {
+        let name = visible_short(peer.name.as_bytes());
+        match seen {
+            Seen::Decided(_) => return Err(Error::Finished(name)),
+            Seen::Waiting(_) | Seen::Conflict(_) => return Err(Error::Running(name)),
+            Seen::Absent(_) | Seen::Etcd => {}
+        }
+    }
+    directory.unfence().map_err(|error| Error::file("write to", &directory.member, &error))?;
+    Ok(format!(
+        "{member} belongs to etcd again; start etcd only after this has succeeded on every member"
+    ))
+}
+
+async fn probe(flags: &dyn Flags, record: &Record) -> Result<Vec<(Peer, Seen)>, Error> {
+    // The certificate of auto-TLS must not be created in the data directory.
+    let scratch = tempfile::tempdir().map_err(Error::system)?;
+    let tls = flags.load_tls(&Identity::of(record), scratch.path())?;
+    Ok(Peers::new(&tls).probe_all(record).await)
+}

@@ -1,0 +1,210 @@
+//! The files of a takeover, which all stay below `DATA/member`.
+//!
+//! | path | contents |
+//! |---|---|
+//! | `snap/`, `wal/` | etcd's files. Nothing changes them. |
+//! | `snap` as a regular file | the fence; etcd's `snap/` is then in `etcd/` |
+//! | `takeover.json` | the [`Record`], from the fence on |
+//! | `takeover-ID.state` | the state of a plan, until it is installed |
+//! | `etcd/wal/` | etcd's `wal/`, once a plan is decided; or `etcd/` below `--wal-dir` |
+
+use std::fs::{self, File};
+use std::io::{self, Write};
+use std::path::{Path, PathBuf};
+
+use kvstore::server::layout::FENCE_TEXT;
+use rustix::fs::{Access, CWD, RenameFlags, access, renameat_with, statfs};
+use rustix::io::Errno;
+use tempfile::NamedTempFile;
+
+use super::error::Error;
+use super::messages::Record;
+
+const RECORD: &str = "takeover.json";
+const STATE_PREFIX: &str = "takeover-";
+
+/// The directories of one member.
+#[derive(Clone, Debug)]
+pub(super) struct Directory {
+    pub(super) member: PathBuf,
+    pub(super) wal_dir: Option<PathBuf>,
+}
+
+impl Directory {
+    pub(super) fn new(data: &Path, wal_dir: Option<&Path>) -> Directory {
+        Directory { member: data.join("member"), wal_dir: wal_dir.map(PathBuf::from) }
+    }
+
+    /// Where the server keeps its state.
+    pub(super) fn kvctl(&self) -> PathBuf {
+        self.member.join("kvctl")
+    }
+
+    /// Where etcd's files are kept after the fence.
+    pub(super) fn retired(&self) -> PathBuf {
+        self.member.join("etcd")
+    }
+
+    pub(super) fn is_fenced(&self) -> bool {
+        self.member.join("snap").is_file() && self.retired().join("snap").is_dir()
+    }
+
+    /// Whether etcd's database is here, fenced or not.
+    pub(super) fn has_database(&self) -> bool {
+        self.snap().join("db").symlink_metadata().is_ok()
+    }
+
+    /// The directory of etcd's database and snapshots.
+    pub(super) fn snap(&self) -> PathBuf {
+        if self.is_fenced() { self.retired().join("snap") } else { self.member.join("snap") }
+    }
+
+    /// The directory of etcd's log, until it is retired.
+    pub(super) fn wal(&self) -> PathBuf {
+        self.wal_dir.clone().unwrap_or_else(|| self.member.join("wal"))
+    }
+
+    /// The segments of that log, oldest first.
+    pub(super) fn segments(&self) -> io::Result<Vec<PathBuf>> {
+        let paths = fs::read_dir(self.wal())?.map(|entry| Ok(entry?.path()));
+        let mut paths = paths.collect::<io::Result<Vec<_>>>()?;
+        paths.retain(|path| path.extension().is_some_and(|extension| extension == "wal"));
+        paths.sort();
+        Ok(paths)
+    }
+
+    /// Tries the operations of [`fence`](Self::fence) on files of its own.
+    pub(super) fn try_fence(&self) -> io::Result<()> {
+        let mut builder = tempfile::Builder::new();
+        let trial = builder.prefix(STATE_PREFIX).tempdir_in(&self.member)?;
+        let (file, directory) = (trial.path().join("file"), trial.path().join("directory"));
+        fs::write(&file, FENCE_TEXT)?;
+        fs::create_dir(&directory)?;
+        exchange(&file, &directory)
+    }
+
+    /// Finds the usual reasons why [`try_fence`](Self::try_fence) fails, without creating a file.
+    pub(super) fn check_fence(&self) -> io::Result<()> {
+        const NFS_MAGIC: i128 = 0x6969;
+        // A check may run in a container that has mounted the directory read-only.
+        match access(&self.member, Access::WRITE_OK) {
+            Ok(()) | Err(Errno::ROFS) => {}
+            Err(error) => return Err(error.into()),
+        }
+        match i128::from(statfs(&self.member)?.f_type) {
+            NFS_MAGIC => Err(io::Error::other("it is on NFS")),
+            _ => Ok(()),
+        }
+    }
+
+    /// Durably keeps etcd from starting here. There is no moment at which `snap` is missing,
+    /// because etcd would then start with an empty database.
+    fn fence(&self) -> io::Result<()> {
+        if !self.is_fenced() {
+            let note = self.retired().join("snap");
+            fs::create_dir_all(self.retired())?;
+            fs::write(&note, FENCE_TEXT)?;
+            [&note, &self.retired(), &self.member].into_iter().try_for_each(|path| sync(path))?;
+            exchange(&note, &self.member.join("snap"))?;
+        }
+        // An earlier process may have been killed before these.
+        sync(&self.retired()).and_then(|()| sync(&self.member))
+    }
+
+    /// Forgets the takeover, and lets etcd start again.
+    pub(super) fn unfence(&self) -> io::Result<()> {
+        // A record must never outlive the state that it has accepted.
+        ignore_missing(fs::remove_file(self.member.join(RECORD)))?;
+        sync(&self.member)?;
+        self.remove_states(None)?;
+        let note = self.retired().join("snap");
+        exchange(&note, &self.member.join("snap"))?;
+        sync(&self.member)?;
+        fs::remove_file(note)?;
+        fs::remove_dir(self.retired())
+    }
+
+    pub(super) fn read_record(&self) -> Result<Option<Record>, Error> {
+        let path = self.member.join(RECORD);
+        match fs::read(&path).and_then(|bytes| Ok(serde_json::from_slice(&bytes)?)) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+            read => read.map(Some).map_err(|error| Error::file("read", &path, &error)),
+        }
+    }
+
+    /// Fences the member if necessary, and then durably replaces the record.
+    pub(super) fn write_record(&self, record: &Record) -> Result<(), Error> {
+        let path = self.member.join(RECORD);
+        let write = || {
+            if !path.exists() {
+                self.fence()?;
+            }
+            let mut file = self.temporary_file()?;
+            file.write_all(&serde_json::to_vec(record)?)?;
+            self.publish(file, &path)
+        };
+        write().map_err(|error| Error::file("write", &path, &error))
+    }
+
+    pub(super) fn state(&self, plan: u64) -> PathBuf {
+        self.member.join(format!("{STATE_PREFIX}{plan:016x}.state"))
+    }
+
+    pub(super) fn temporary_file(&self) -> io::Result<NamedTempFile> {
+        tempfile::Builder::new().prefix(STATE_PREFIX).tempfile_in(&self.member)
+    }
+
+    /// Durably gives a temporary file its name.
+    pub(super) fn publish(&self, file: NamedTempFile, path: &Path) -> io::Result<()> {
+        file.as_file().sync_all()?;
+        file.persist(path)?;
+        sync(&self.member)
+    }
+
+    /// Removes the states and temporary files, except for the state of one plan.
+    pub(super) fn remove_states(&self, except: Option<u64>) -> io::Result<()> {
+        for entry in fs::read_dir(&self.member)? {
+            let (name, path) = entry.map(|entry| (entry.file_name(), entry.path()))?;
+            let is_kept = except.is_some_and(|plan| path == self.state(plan));
+            if name.as_encoded_bytes().starts_with(STATE_PREFIX.as_bytes()) && !is_kept {
+                ignore_missing(if path.is_dir() {
+                    fs::remove_dir_all(path)
+                } else {
+                    fs::remove_file(path)
+                })?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Moves etcd's log out of the way of the server. It can be repeated after a crash.
+    pub(super) fn retire_log(&self) -> io::Result<()> {
+        let from = self.wal();
+        if !from.exists() {
+            return Ok(());
+        }
+        // The rename fails if `wal` is a mount point, whose segments then stay on their disk.
+        if self.wal_dir.is_none() && fs::rename(&from, self.retired().join("wal")).is_ok() {
+            return sync(&self.retired()).and_then(|()| sync(&self.member));
+        }
+        let to = from.join("etcd");
+        fs::create_dir_all(&to)?;
+        for segment in self.segments()? {
+            fs::rename(&segment, to.join(segment.file_name().unwrap_or_default()))?;
+        }
+        sync(&to).and_then(|()| sync(&from))
+    }
+}
+
+fn exchange(one: &Path, other: &Path) -> io::Result<()> {
+    Ok(renameat_with(CWD, one, CWD, other, RenameFlags::EXCHANGE)?)
+}
+
+fn sync(path: &Path) -> io::Result<()> {
+    File::open(path)?.sync_all()
+}
+
+fn ignore_missing(result: io::Result<()>) -> io::Result<()> {
+    result
+        .or_else(|error| if error.kind() == io::ErrorKind::NotFound { Ok(()) } else { Err(error) })
+}

@@ -1,0 +1,251 @@
+//! Serves this member's ports until its server starts: the takeover at the peer port, probes at
+//! the listeners for metrics, and relays at those for clients.
+
+use std::convert::Infallible;
+use std::io::{self, Write};
+use std::net::SocketAddr;
+use std::rc::Rc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use http_body_util::{BodyExt, Full, Limited};
+use hyper::body::Incoming;
+use hyper::header::ORIGIN;
+use hyper::server::conn::http1;
+use hyper::service::service_fn;
+use hyper::{Method, Request, Response, StatusCode};
+use hyper_util::rt::{TokioIo, TokioTimer};
+use kvstore::config::{HttpUrl, Scheme, ServerConfig, socket_path};
+use kvstore::server::{StandaloneTls, StreamListener, TAKEOVER_PATH, raise_file_limit};
+use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::net::{TcpListener, TcpStream};
+use tokio::task::{JoinSet, spawn_blocking, spawn_local};
+use tokio::time::{sleep, timeout};
+use tokio_rustls::TlsAcceptor;
+
+use super::error::Error;
+use super::launch::Options;
+use super::messages::Checksum;
+use super::peers::{MESSAGE_BYTES_MAX, Peers};
+use super::plan::Summed;
+use super::relay;
+use super::voter::Voter;
+use super::waiting::is_ready;
+
+/// The connections of one listener. A further one waits.
+const CONNECTIONS_MAX: usize = 8192;
+/// How long the other side may be silent during a handshake or a request.
+const READ_TIMEOUT: Duration = Duration::from_secs(30);
+/// The pause after an error such as too many open files.
+const ACCEPT_DELAY: Duration = Duration::from_millis(100);
+
+type Reply = Response<Full<Bytes>>;
+
+/// The addresses at which the server will listen, except for the Unix sockets of clients.
+pub(super) struct Ports {
+    options: Options,
+    clients: Vec<HttpUrl>,
+    metrics: Vec<HttpUrl>,
+    tls: Rc<StandaloneTls>,
+}
+
+impl Ports {
+    pub(super) fn new(
+        options: &Options,
+        server: Option<&ServerConfig>,
+        tls: StandaloneTls,
+    ) -> Ports {
+        let tcp =
+            |urls: &[HttpUrl]| Vec::from_iter(urls.iter().filter(|url| !url.is_unix).cloned());
+        Ports {
+            options: options.clone(),
+            clients: tcp(server.map_or(&[], ServerConfig::http_listeners)),
+            metrics: tcp(server.map_or(&[], |server| &server.metrics_listen)),
+            tls: Rc::new(tls),
+        }
+    }
+
+    /// Starts the listeners, and returns the tasks of the relays. The others end with the runtime.
+    pub(super) async fn serve(
+        &self,
+        voter: &Rc<Voter>,
+        peers: &Rc<Peers>,
+    ) -> Result<JoinSet<()>, Error> {
+        let mut relays = JoinSet::new();
+        // Each relayed connection needs two files. The server reports a limit that stays low.
+        raise_file_limit(2 * CONNECTIONS_MAX as u64);
+        for url in &self.clients {
+            let (peers, has_tls) = (Rc::clone(peers), url.scheme == Some(Scheme::Https));
+            let serve = move |socket, _| relay::relay(socket, has_tls, Rc::clone(&peers));
+            relays.spawn_local(accept_all(bind(&url.address).await?, serve));
+        }
+        for address in &self.options.peer_addresses {
+            let (voter, tls, checks_source) =
+                (Rc::clone(voter), Rc::clone(&self.tls), self.options.checks_peer_source);
+            let tls =
+                Some(tls).filter(|_| !self.options.plaintext_peer_addresses.contains(address));
+            let serve = move |socket, source| {
+                serve_peer(socket, (source, checks_source), tls.clone(), Rc::clone(&voter))
+            };
+            spawn_local(accept_all(bind(address).await?, serve));
+        }
+        for url in &self.metrics {
+            let tls = self
+                .tls
+                .for_metrics()
+                .filter(|_| url.scheme == Some(Scheme::Https))
+                .map(TlsAcceptor::from);
+            let (voter, peers) = (Rc::clone(voter), Rc::clone(peers));
+            let serve = move |socket, _| {
+                serve_probes(socket, tls.clone(), (Rc::clone(&voter), Rc::clone(&peers)))
+            };
+            spawn_local(accept_all(bind(&url.address).await?, serve));
+        }
+        Ok(relays)
+    }
+}
+
+async fn bind(address: &str) -> Result<StreamListener, Error> {
+    if let Some(path) = socket_path(address) {
+        return StreamListener::unix(path).map_err(Error::system);
+    }
+    let bound = TcpListener::bind(address).await.map(StreamListener::Tcp);
+    bound.map_err(|error| Error::System(format!("cannot listen on {address}: {error}")))
+}
+
+/// The connections end with this task. An error of one of them concerns only its other side.
+async fn accept_all<F>(listener: StreamListener, serve: impl Fn(TcpStream, SocketAddr) -> F)
+where
+    F: Future<Output = io::Result<()>> + 'static,
+{
+    let mut connections = JoinSet::new();
+    loop {
+        tokio::select! {
+            Some(_) = connections.join_next() => {}
+            accepted = listener.accept(), if connections.len() < CONNECTIONS_MAX => match accepted {
+                Ok(None) => {}
+                Ok(Some((socket, source))) => drop(connections.spawn_local(serve(socket, source))),
+                Err(_) => sleep(ACCEPT_DELAY).await,
+            },
+        }
+    }
+}
+
+async fn serve_http<F>(
+    socket: impl AsyncRead + AsyncWrite + Unpin + 'static,
+    respond: impl Fn(Request<Incoming>) -> F,
+) -> io::Result<()>
+where
+    F: Future<Output = Reply>,
+{
+    let respond = &respond;
+    let service =
+        service_fn(move |request| async move { Ok::<_, Infallible>(respond(request).await) });
+    let mut builder = http1::Builder::new();
+    builder.timer(TokioTimer::new()).header_read_timeout(READ_TIMEOUT);
+    builder.serve_connection(TokioIo::new(socket), service).await.map_err(io::Error::other)
+}
+
+fn reply(status: StatusCode, body: impl Into<Bytes>) -> Reply {
+    let mut response = Response::new(Full::new(body.into()));
+    *response.status_mut() = status;
+    response
+}
+
+/// The other side must be one that etcd or the server would accept as a peer.
+async fn serve_peer(
+    socket: TcpStream,
+    (source, checks_source): (SocketAddr, bool),
+    tls: Option<Rc<StandaloneTls>>,
+    voter: Rc<Voter>,
+) -> io::Result<()> {
+    let respond = async |request| match respond_to_peer(request, &voter).await {
+        Ok(Some(json)) => reply(StatusCode::OK, json),
+        // etcd's members send their messages here. To them, 403 and 410 mean "removed".
+        Ok(None) => reply(
+            StatusCode::SERVICE_UNAVAILABLE,
+            "this member is waiting to take over etcd's data\n",
+        ),
+        Err(error) => reply(StatusCode::INTERNAL_SERVER_ERROR, error.to_string()),
+    };
+    let Some(tls) = tls else { return serve_http(socket, &respond).await };
+    let config = tls.for_accepting_peers().ok_or(io::ErrorKind::Unsupported)?;
+    let socket = timeout(READ_TIMEOUT, TlsAcceptor::from(config).accept(socket)).await??;
+    let chain = socket.get_ref().1.peer_certificates().unwrap_or_default().to_vec();
+    let members = Vec::from_iter(voter.record().members.iter().flat_map(|it| it.addresses(true)));
+    match !checks_source || tls.admits_peer(chain, source.ip(), &members).await {
+        true => serve_http(socket, &respond).await,
+        false => {
+            let text = format!("the peer certificate names neither a member nor {}", source.ip());
+            serve_http(socket, async |_| reply(StatusCode::UNAUTHORIZED, text.clone())).await
+        }
+    }
+}
+
+/// Returns `None` for a request that does not belong to a takeover.
+async fn respond_to_peer(request: Request<Incoming>, voter: &Voter) -> io::Result<Option<Vec<u8>>> {
+    let (head, body) = request.into_parts();
+    // A web page must not reach a peer port on a loopback address.
+    let rest =
+        head.uri.path().strip_prefix(TAKEOVER_PATH).filter(|_| !head.headers.contains_key(ORIGIN));
+    let plan = rest.and_then(|rest| u64::from_str_radix(rest.strip_prefix('/')?, 16).ok());
+    Ok(Some(match (head.method, rest, plan) {
+        (Method::GET, Some(""), _) => serde_json::to_vec(&voter.record().report())?,
+        (Method::PUT, Some(""), _) => {
+            let body =
+                timeout(READ_TIMEOUT, Limited::new(body, MESSAGE_BYTES_MAX).collect()).await?;
+            let call = serde_json::from_slice(&body.map_err(io::Error::other)?.to_bytes())?;
+            serde_json::to_vec(
+                &voter.respond(call).map_err(|it| io::Error::other(it.to_string()))?,
+            )?
+        }
+        (Method::PUT, _, Some(plan)) if voter.is_fenced() => {
+            serde_json::to_vec(&receive_state(body, plan, voter).await?)?
+        }
+        _ => return Ok(None),
+    }))
+}
+
+async fn receive_state(mut body: Incoming, plan: u64, voter: &Voter) -> io::Result<()> {
+    let mut file = Summed { out: voter.directory.temporary_file()?, sum: Checksum::default() };
+    while let Some(frame) = timeout(READ_TIMEOUT, body.frame()).await? {
+        let Ok(chunk) = frame.map_err(io::Error::other)?.into_data() else { continue };
+        file = spawn_blocking(move || file.write_all(&chunk).map(|()| file)).await??;
+    }
+    let Summed { out, sum } =
+        spawn_blocking(move || file.out.as_file().sync_all().map(|()| file)).await??;
+    // The file of an accepted plan was verified, and must stay as it is.
+    if voter.accepted() != Some(plan) {
+        voter.directory.publish(out, &voter.directory.state(plan))?;
+        voter.on_received(plan, sum);
+    }
+    Ok(())
+}
+
+/// This member is always live, because restarting it never helps.
+async fn serve_probes(
+    socket: TcpStream,
+    tls: Option<TlsAcceptor>,
+    (voter, peers): (Rc<Voter>, Rc<Peers>),
+) -> io::Result<()> {
+    let respond = async |request: Request<Incoming>| {
+        let (path, query) = (request.uri().path(), request.uri().query().unwrap_or_default());
+        let is_liveness = path.starts_with("/livez") || query.contains("serializable=true");
+        let is_healthy = is_liveness || is_ready(&voter, &peers);
+        let status = if is_healthy { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE };
+        match path.split('/').nth(1) {
+            Some("health") => reply(status, format!(r#"{{"health":"{is_healthy}","reason":""}}"#)),
+            Some("livez" | "readyz") => {
+                reply(status, if is_healthy { "ok\n" } else { "etcd has no quorum\n" })
+            }
+            _ => reply(
+                StatusCode::SERVICE_UNAVAILABLE,
+                "this member is waiting to take over etcd's data\n",
+            ),
+        }
+    };
+    match tls {
+        Some(tls) => serve_http(timeout(READ_TIMEOUT, tls.accept(socket)).await??, &respond).await,
+        None => serve_http(socket, &respond).await,
+    }
+}

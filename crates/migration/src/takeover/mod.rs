@@ -1,0 +1,36 @@
+//! Continues etcd's cluster from its data directories, when only the program has been replaced.
+//!
+//! 1. `survey` reads this member's files (`source`, `members`, `v2_keys`), converts them
+//!    in memory, and finds every reason to refuse. Nothing has changed yet.
+//! 2. `waiting` contacts the other members (`peers`), and meanwhile serves this member's ports
+//!    (`listeners`). The operator can still put etcd back.
+//! 3. Once a majority runs kvctl, it agrees on one member's state (`voter`, `candidate`), by the
+//!    rules of [`raft::takeover`]. A member is fenced before it takes part (`directory`).
+//! 4. `plan` creates the server's directory, and the server starts as after any restart.
+//!
+//! See `docs/decisions/etcd.md#takeover`.
+
+mod candidate;
+mod commands;
+mod directory;
+mod error;
+mod launch;
+mod listeners;
+mod members;
+mod messages;
+mod peers;
+mod plan;
+mod relay;
+mod source;
+mod start;
+mod survey;
+#[cfg(test)]
+mod tests;
+mod v2_keys;
+mod voter;
+mod waiting;
+
+pub use self::commands::{check, unfence};
+pub use self::error::Error;
+pub use self::launch::{Flags, Identity, OnProgress, Options, Progress};
+pub use self::start::{Takeover, finish, is_due};
