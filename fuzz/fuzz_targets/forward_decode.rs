@@ -5,7 +5,8 @@
 
 use bytes::{Bytes, BytesMut};
 use kvstore::wire::frame::{self, FRAME_BYTES_MAX};
-use kvstore::wire::{Frame, digest, forward, repair, server_report};
+use kvstore::forward;
+use kvstore::wire::{Frame, digest, repair, server_report};
 
 libfuzzer_sys::fuzz_target!(|data: &[u8]| {
     let frame = Frame { kind: forward::FORWARD, request_id: 0, body: Bytes::copy_from_slice(data) };

@@ -10,12 +10,13 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
 use bytes::BytesMut;
+use kvstore::forward;
 use kvstore::service::{Attempt, Caller, ForwardMessage, ForwardedOperation};
 use kvstore::store::command::{Command, Condition, Operation};
 use kvstore::wire::frame::{self, HANDSHAKE_FRAME_BYTES_MAX};
 use kvstore::wire::handshake::{Epoch, PeerHello, Refused, Timing, VersionRange, Welcome};
 use kvstore::wire::peer::{self, Recipient};
-use kvstore::wire::{Answer, ClusterClaim, Hello, RefusedReason, Role, forward};
+use kvstore::wire::{Answer, ClusterClaim, Hello, RefusedReason, Role};
 use raft::bootstrap::{BootstrapStatus, ClusterInfo, InitialCluster};
 use raft::node::{Boot, Configuration, Incarnation, Member, NodeId, Voter};
 use verify::cluster::{Cluster, Listener, Raw, Settings, eventually, free_addresses};

@@ -4,9 +4,11 @@
 use std::ffi::OsStr;
 use std::time::Duration;
 
-use clap_complete::CompletionCandidate;
+use clap::{Arg, Command};
 use clap_complete::env::Shells;
+use clap_complete::{ArgValueCompleter, CompletionCandidate};
 
+use crate::args::{self, Completes};
 use crate::context::CommandContext;
 use crate::exit::Exit;
 use crate::failure::Failure;
@@ -17,6 +19,21 @@ use crate::runtime;
 const PATIENCE: Duration = Duration::from_millis(300);
 /// The most keys that are offered.
 const KEYS_MAX: u64 = 100;
+
+/// The command line, with a completer for each argument that has one.
+pub(crate) fn command() -> Command {
+    with_completers(args::command())
+}
+
+fn with_completers(command: Command) -> Command {
+    let complete = |arg: Arg| match arg.get::<Completes>() {
+        Some(Completes::Keys) => arg.add(ArgValueCompleter::new(keys)),
+        Some(Completes::Servers) => arg.add(ArgValueCompleter::new(servers)),
+        Some(Completes::Topics) => arg.add(ArgValueCompleter::new(topics)),
+        None => arg,
+    };
+    command.mut_args(complete).mut_subcommands(with_completers)
+}
 
 /// The keys that begin with what was typed.
 pub(crate) fn keys(begun: &OsStr) -> Vec<CompletionCandidate> {

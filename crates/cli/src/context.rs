@@ -19,6 +19,7 @@ use crate::exit::Exit;
 use crate::failure::Failure;
 use crate::invocation::{Invocation, TypedAt};
 use crate::output::{self, Answer, Format};
+use crate::stdin::Stdin;
 
 /// Where a server is, and its id where that is known.
 pub(crate) type ServerAddress = Endpoint;
@@ -32,15 +33,6 @@ pub(crate) enum Verbosity {
     Normal,
     /// Revisions and times as well.
     Verbose,
-}
-
-/// Whether standard input is there for values.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Stdin {
-    /// A command may read it.
-    Free,
-    /// A shell reads its lines from it.
-    Taken,
 }
 
 /// What is asked before something is deleted that was not named key by key.

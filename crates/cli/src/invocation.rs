@@ -6,8 +6,8 @@
 use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
 
-use crate::args::{Target, target_of};
 use crate::quote::{quoted, quoted_at_prompt};
+use crate::target::{Target, target_of};
 
 /// How commands are typed that go where the one before them went.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

@@ -42,13 +42,17 @@ mod completion;
 mod context;
 mod credentials;
 mod demo;
+mod destination;
 mod etcd;
 mod exit;
 mod failure;
 mod file_kind;
 mod help;
 mod invocation;
+mod key_output;
+mod local_time;
 mod lock;
+mod new_cluster;
 mod output;
 mod password;
 mod pipeline;
@@ -62,6 +66,8 @@ mod shell;
 mod signals;
 mod snapshot;
 mod staged_file;
+mod stdin;
+mod target;
 mod text_lines;
 mod version;
 mod wal;
@@ -94,7 +100,7 @@ pub fn main() -> ExitCode {
     if let Some(flags) = etcd::flags_of(&words) {
         return exit_code(etcd::run(flags), Format::Text, &Invocation::default());
     }
-    CompleteEnv::with_factory(args::command).complete();
+    CompleteEnv::with_factory(completion::command).complete();
     let cli = match args::parse(words) {
         Ok(cli) => cli,
         Err(error) => return ended_by_arguments(&error),

@@ -11,9 +11,9 @@ use rustix::termios::{
 };
 
 use crate::args::Password;
-use crate::context::Stdin;
 use crate::exit::Exit;
 use crate::failure::Failure;
+use crate::stdin::Stdin;
 
 /// The longest line that is read as a password.
 const LINE_BYTES_MAX: usize = 4096;

@@ -13,7 +13,7 @@ use raft::node::{Configuration, SnapshotPoint};
 use ring::digest::{Context, SHA256, SHA256_OUTPUT_LEN};
 use serde_json::json;
 
-use crate::service::{member_number, peer_urls};
+use crate::etcd_members::{member_number, peer_urls};
 use crate::store::auth::{Password, Permission, PermissionKind, User};
 use crate::store::{EntryRef, Record, Revision, Store, VersionLog};
 

@@ -77,6 +77,13 @@ pub mod escape;
 #[cfg(feature = "server")]
 #[doc(hidden)]
 pub mod etcd_file;
+#[cfg(feature = "service")]
+mod etcd_members;
+#[cfg(feature = "server")]
+mod event;
+#[cfg(feature = "service")]
+#[doc(hidden)]
+pub mod forward;
 #[cfg(feature = "server")]
 #[doc(hidden)]
 pub mod frontend;
@@ -138,3 +145,6 @@ pub use machine::{read_intact_state, read_saved_state, read_state_version, write
 pub use store::auth::{AuthError, Permission, PermissionKind};
 pub use store::txn::Relation;
 pub use store::{Fence, Keys, LeaseId, ParseFenceError, ParseLeaseIdError, Revision};
+
+/// The default of `[limits] cache`. The page cache of the operating system serves the other reads.
+const CACHE_BYTES: u64 = 64 << 20;

@@ -1,6 +1,7 @@
 //! Ways to read or write around a permission.
 
 use bytes::{Bytes, BytesMut};
+use kvstore::forward;
 use kvstore::service::{Attempt, ForwardMessage, ForwardedOperation};
 use kvstore::store::auth::{Caller, Envelope};
 use kvstore::store::command::Command;
@@ -12,7 +13,7 @@ use kvstore::wire::lease::LeaseSubject;
 use kvstore::wire::peer::Recipient;
 use kvstore::wire::query::{QuerySubject, StoreAnswer};
 use kvstore::wire::request::{Selection, Status};
-use kvstore::wire::{ErrorCode, Kind, RequestOutcome, Response, forward};
+use kvstore::wire::{ErrorCode, Kind, RequestOutcome, Response};
 use raft::node::{Boot, Incarnation};
 use serde_json::json;
 use verify::cluster::eventually;

@@ -10,9 +10,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
 use bytes::BytesMut;
+use kvstore::forward;
 use kvstore::peer_identity::PeerSession;
 use kvstore::service::ForwardMessage;
-use kvstore::wire::forward;
 use kvstore::wire::frame::{self, FRAME_BYTES_MAX};
 use kvstore::wire::peer::{self, PeerMessage, Recipient};
 use raft::bootstrap::BootstrapStatus;

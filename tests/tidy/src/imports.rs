@@ -28,6 +28,38 @@ pub fn import_circles(files: &[Source], folder: &str) -> Vec<Violation> {
     violations
 }
 
+/// Top-level modules of the crate in `folder`, such as `crates/cli/src/`, that need each other. The
+/// crate's root and the module `compat`, whose items are exported at their released paths, are
+/// exempt.
+pub fn module_cycles(files: &[Source], folder: &str) -> Vec<Violation> {
+    let mut uses = Vec::new();
+    for file in files {
+        let Some(path) = file.path().strip_prefix(folder) else { continue };
+        let module = path.split(['/', '.']).next().unwrap_or_default();
+        let code = file.product_lines().filter(|(_, line)| !line.trim().starts_with("//"));
+        for (number, line) in code.filter(|_| !["lib", "compat"].contains(&module)) {
+            let named = line.split("crate::").skip(1).flat_map(modules_in);
+            uses.extend(named.filter(|it| *it != module).map(|it| (file, module, number, it)));
+        }
+    }
+    let mut imports = BTreeMap::<_, Vec<_>>::new();
+    for (_, module, line, target) in &uses {
+        imports.entry(*module).or_default().push((*line, *target));
+    }
+    let cyclic = uses.iter().filter(|(_, module, _, target)| leads_to(&imports, target, module));
+    let violation = |(file, _, line, target): &(&Source, &str, usize, &str)| {
+        file.violation(*line, format!("uses `{target}`, which needs this module"))
+    };
+    cyclic.map(violation).collect()
+}
+
+/// The first name of a path, or of each path in braces.
+fn modules_in(path: &str) -> Vec<&str> {
+    let paths = path.strip_prefix('{').map_or(vec![path], |list| list.split(", ").collect());
+    let is_end = |it: char| !it.is_alphanumeric() && it != '_';
+    paths.into_iter().filter_map(|path| path.split(is_end).next()).collect()
+}
+
 /// The module that a file is: `a::b` for `a/b.rs` and `a/b/mod.rs`.
 fn module_of(path: &str, folder: &str) -> String {
     let path = path.trim_start_matches(folder).trim_end_matches(".rs").trim_end_matches("/mod");

@@ -22,7 +22,7 @@ mod scripts;
 mod source;
 
 pub use dependencies::dependencies_point_down;
-pub use imports::import_circles;
+pub use imports::{import_circles, module_cycles};
 pub use page::{Block, Page};
 pub use rules::{
     docs_on_public_items, file_length, file_opening, function_length, ignored_tests, line_length,

@@ -186,3 +186,16 @@ fn files_do_not_import_each_other_in_a_circle() {
     let found: Vec<String> = circle("use super::super::a::A;\n");
     assert_eq!(found, ["a.rs", "b/mod.rs", "b/c.rs"].map(|it| format!("crates/x/src/server/{it}")));
 }
+
+#[test]
+fn top_level_modules_that_need_each_other_are_found() {
+    let file = |name: &str, code: &str| Source::new(format!("crates/x/src/{name}"), code);
+    let files = [
+        file("a/one.rs", "use crate::a::two;\nuse crate::{d, b};\n"),
+        file("b.rs", "fn f() { crate::a::g() }\n"),
+        file("d.rs", "/// See [`crate::a`].\nuse crate::compat::Old;\n"),
+        file("compat.rs", "use crate::d::New;\n"),
+    ];
+    let found = super::module_cycles(&files, "crates/x/src/").into_iter().map(|it| it.file);
+    assert_eq!(Vec::from_iter(found), ["crates/x/src/a/one.rs", "crates/x/src/b.rs"]);
+}

@@ -6,14 +6,14 @@ use std::time::Duration;
 use bytes::Bytes;
 use clap::builder::{OsStringValueParser, TypedValueParser};
 use clap::{ArgGroup, Args, Subcommand};
-use clap_complete::engine::ArgValueCompleter;
 use kvstore::Revision;
 
+use super::completes::Completes;
 use super::lease::FenceArgs;
 use super::recovery::SnapshotFormat;
 use super::values;
-use crate::backup::{Destination, time};
-use crate::completion;
+use crate::destination::Destination;
+use crate::local_time;
 
 /// `backup`.
 #[derive(Args, Debug)]
@@ -170,7 +170,7 @@ pub(crate) struct ExtractArgs {
     #[arg(long, value_name = "N", value_parser = revision, conflicts_with = "time")]
     pub(crate) rev: Option<Revision>,
     /// Extract the state at this time, such as '2026-12-27 14:05' or '10m ago'
-    #[arg(long, value_name = "TIME", value_parser = time::parse)]
+    #[arg(long, value_name = "TIME", value_parser = local_time::parse)]
     pub(crate) time: Option<u64>,
     /// Format of the file
     #[arg(long, value_enum, default_value_t)]
@@ -196,13 +196,13 @@ has ended is skipped (!). The keys are written one by one, as new revisions."
 pub(crate) struct RevertArgs {
     /// Revert the keys with this prefix
     #[arg(long, value_name = "PREFIX", value_parser = values::raw())]
-    #[arg(add = ArgValueCompleter::new(completion::keys))]
+    #[arg(add = Completes::Keys)]
     pub(crate) prefix: Bytes,
     /// Return to the state at this revision, which is one before the mistake
     #[arg(long, value_name = "N", value_parser = revision)]
     pub(crate) rev: Option<Revision>,
     /// Return to the state at this time; needs --from
-    #[arg(long, value_name = "TIME", value_parser = time::parse, requires = "from")]
+    #[arg(long, value_name = "TIME", value_parser = local_time::parse, requires = "from")]
     pub(crate) time: Option<u64>,
     /// Read that state from an archive [default: the history of the cluster]
     #[arg(long, value_name = "DEST", value_parser = destination())]

@@ -3,9 +3,8 @@
 use std::path::PathBuf;
 
 use clap::{ArgGroup, Args, Subcommand, value_parser};
-use clap_complete::engine::ArgValueCompleter;
 
-use crate::completion;
+use super::completes::Completes;
 
 /// `cert`.
 #[derive(Args, Debug)]
@@ -60,7 +59,7 @@ pub(crate) struct IssueArgs {
         long,
         value_name = "ID",
         group = "subject",
-        add = ArgValueCompleter::new(completion::servers)
+        add = Completes::Servers
     )]
     pub(crate) server: Option<String>,
     /// An additional host name or IP address of the server; can be repeated

@@ -3,10 +3,9 @@
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
-use clap_complete::engine::ArgValueCompleter;
 
+use super::completes::Completes;
 use super::values;
-use crate::completion;
 
 /// `health`.
 #[derive(Args, Debug)]
@@ -102,7 +101,7 @@ Examples:
   kvctl member promote s5 --timeout 1m  # wait longer for a stalled learner")]
 pub(crate) struct PromoteArgs {
     /// Server ID of the learner
-    #[arg(value_name = "ID", add = ArgValueCompleter::new(completion::servers))]
+    #[arg(value_name = "ID", add = Completes::Servers)]
     pub(crate) id: String,
 }
 
@@ -120,7 +119,7 @@ Stop the server after removing it. To add it again later, start it with an empty
 and run `kvctl member add`.")]
 pub(crate) struct RemoveArgs {
     /// Server ID
-    #[arg(value_name = "ID", add = ArgValueCompleter::new(completion::servers))]
+    #[arg(value_name = "ID", add = Completes::Servers)]
     pub(crate) id: String,
 }
 
@@ -136,7 +135,7 @@ The new server catches up first. A single membership change then makes it a vote
 old server, so the number of voters never drops.")]
 pub(crate) struct ReplaceArgs {
     /// ID of the server to remove
-    #[arg(value_name = "OLD", add = ArgValueCompleter::new(completion::servers))]
+    #[arg(value_name = "OLD", add = Completes::Servers)]
     pub(crate) old: String,
     /// ID of the server to add [default: OLD, restarted with an empty data directory]
     #[arg(value_name = "NEW")]
@@ -189,6 +188,6 @@ Writes pause briefly during the transfer. If the target does not take over withi
 timeout, the current leader stays in place and the command exits with code 6.")]
 pub(crate) struct TransferArgs {
     /// ID of the new leader [default: the server with the most up-to-date log]
-    #[arg(value_name = "ID", add = ArgValueCompleter::new(completion::servers))]
+    #[arg(value_name = "ID", add = Completes::Servers)]
     pub(crate) id: Option<String>,
 }

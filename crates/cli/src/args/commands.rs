@@ -6,14 +6,13 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use clap::{Args, ValueEnum};
-use clap_complete::engine::ArgValueCompleter;
 use kvstore::Cursor;
 use kvstore::client::RequestId;
 
+use super::completes::Completes;
 use super::history::RevisionArgs;
 use super::lease::{ExpiryArgs, FenceArgs};
 use super::values::{self, ValueSource};
-use crate::completion;
 
 /// `get`: one key, or all of a prefix or a range.
 #[derive(Args, Debug)]
@@ -42,7 +41,7 @@ pub(crate) struct GetArgs {
     /// Key to read
     #[arg(
         value_parser = values::raw(),
-        add = ArgValueCompleter::new(completion::keys),
+        add = Completes::Keys,
         required_unless_present_any = ["prefix", "range", "cursor"],
         conflicts_with_all = ["prefix", "range", "limit", "keys_only", "count", "reverse"]
     )]
@@ -96,7 +95,7 @@ of the write is unknown, the command prints a request ID and exits with code 8. 
 --request and that ID; the write is applied at most once.")]
 pub(crate) struct SetArgs {
     /// Key to write
-    #[arg(value_parser = values::raw(), add = ArgValueCompleter::new(completion::keys))]
+    #[arg(value_parser = values::raw(), add = Completes::Keys)]
     pub(crate) key: Bytes,
     /// Value to store; - reads it from standard input, and @FILE reads it from a file
     #[arg(
@@ -138,7 +137,7 @@ pub(crate) struct DelArgs {
     /// Key to delete
     #[arg(
         value_parser = values::raw(),
-        add = ArgValueCompleter::new(completion::keys),
+        add = Completes::Keys,
         required_unless_present = "prefix",
         conflicts_with = "prefix"
     )]
@@ -167,7 +166,7 @@ Example:
   kvctl cas d 8 9                       # set d to 9 if it is 8; otherwise exit with code 5")]
 pub(crate) struct CasArgs {
     /// Key to update
-    #[arg(value_parser = values::raw(), add = ArgValueCompleter::new(completion::keys))]
+    #[arg(value_parser = values::raw(), add = Completes::Keys)]
     pub(crate) key: Bytes,
     /// Expected current value
     #[arg(value_parser = values::raw(), allow_negative_numbers = true)]
@@ -215,7 +214,7 @@ Examples:
   kvctl show -o jsonl > keys.jsonl")]
 pub(crate) struct ShowArgs {
     /// Include only keys with this prefix
-    #[arg(value_parser = values::raw(), add = ArgValueCompleter::new(completion::keys))]
+    #[arg(value_parser = values::raw(), add = Completes::Keys)]
     pub(crate) prefix: Option<Bytes>,
     /// When
     #[command(flatten)]
@@ -233,7 +232,7 @@ Examples:
 Without an ID, the command shows the log of the first reachable server.")]
 pub(crate) struct LogArgs {
     /// Server ID
-    #[arg(value_name = "ID", add = ArgValueCompleter::new(completion::servers))]
+    #[arg(value_name = "ID", add = Completes::Servers)]
     pub(crate) id: Option<String>,
     /// First log index to show
     #[arg(long, value_name = "INDEX", default_value_t = 1)]
@@ -262,7 +261,7 @@ Ctrl-C or SIGTERM shuts the server down gracefully; a second signal stops it imm
 signals, see `kvctl help service`. For systemd and containers, see DEPLOYMENT.md in the manual.")]
 pub(crate) struct ServeArgs {
     /// ID of this server in the configuration
-    #[arg(long, value_name = "ID", add = ArgValueCompleter::new(completion::servers))]
+    #[arg(long, value_name = "ID", add = Completes::Servers)]
     pub(crate) id: String,
     /// Data directory [default: node.data in the configuration]
     #[arg(long, value_name = "DIR", env = "KVCTL_DATA", hide_env_values = true)]
@@ -457,7 +456,7 @@ Examples:
   kvctl help exit-codes")]
 pub(crate) struct HelpArgs {
     /// Command or topic name; `topics` lists the topics
-    #[arg(value_name = "COMMAND|TOPIC", add = ArgValueCompleter::new(completion::topics))]
+    #[arg(value_name = "COMMAND|TOPIC", add = Completes::Topics)]
     pub(crate) topic: Vec<String>,
 }
 

@@ -3,9 +3,8 @@
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
-use clap_complete::engine::ArgValueCompleter;
 
-use crate::completion;
+use super::completes::Completes;
 
 /// `config`.
 #[derive(Args, Debug)]
@@ -41,7 +40,7 @@ error with its line, and exits with code 2.")]
         /// The file to check [default: the file that other commands read]
         file: Option<PathBuf>,
         /// Also check that the file lists this server, and that its certificates can be loaded
-        #[arg(long, value_name = "ID", add = ArgValueCompleter::new(completion::servers))]
+        #[arg(long, value_name = "ID", add = Completes::Servers)]
         id: Option<String>,
     },
     /// Show the effective value of every setting, and its source
@@ -57,7 +56,7 @@ process that starts now, in this environment. `kvctl status` compares the runnin
         /// The file to show [default: the file that other commands read]
         file: Option<PathBuf>,
         /// Show the settings of this server only, with {id} expanded in paths
-        #[arg(long, value_name = "ID", add = ArgValueCompleter::new(completion::servers))]
+        #[arg(long, value_name = "ID", add = Completes::Servers)]
         id: Option<String>,
     },
 }

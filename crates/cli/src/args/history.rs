@@ -5,12 +5,11 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use clap::{Args, ValueEnum};
-use clap_complete::engine::ArgValueCompleter;
 use kvstore::store::command::CommandLimits;
 use kvstore::{Keys, List, Revision};
 
+use super::completes::Completes;
 use super::values;
-use crate::completion;
 use crate::failure::Failure;
 
 /// The revision that a read is about.
@@ -39,7 +38,7 @@ pub(crate) struct KeysArgs {
     /// Key to select
     #[arg(
         value_parser = values::raw(),
-        add = ArgValueCompleter::new(completion::keys),
+        add = Completes::Keys,
         required_unless_present_any = ["prefix", "range"],
         conflicts_with_all = ["prefix", "range"]
     )]

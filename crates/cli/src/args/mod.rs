@@ -7,6 +7,7 @@ mod cert;
 mod cluster;
 mod command_line;
 mod commands;
+mod completes;
 mod config;
 mod credentials;
 mod history;
@@ -15,7 +16,6 @@ mod lease;
 mod lock;
 mod other_stores;
 mod recovery;
-mod target;
 mod usage;
 mod values;
 pub(crate) mod variables;
@@ -47,6 +47,7 @@ pub(crate) use commands::{
     GetArgs, HelpArgs, LogArgs, LogFormat, LogLevel, ManArgs, ServeArgs, SetArgs, ShowArgs,
     TxnArgs,
 };
+pub(crate) use completes::Completes;
 pub(crate) use config::{ConfigArgs, ConfigCommand};
 pub(crate) use credentials::{
     CredentialArgs, Password, UserArg, may_contain_password, without_passwords,
@@ -59,7 +60,6 @@ pub(crate) use recovery::{
     HashCheckArgs, RecoverArgs, RestoreArgs, SaveArgs, SnapshotArgs, SnapshotCommand,
     SnapshotFileArgs, SnapshotFormat, SnapshotShowArgs,
 };
-pub(crate) use target::{Target, target_of};
 pub(crate) use usage::DuArgs;
 pub(crate) use values::{ValueSource, io_threads as parse_io_threads, ttl as parse_ttl};
 pub(crate) use wal::{DumpArgs, LogLocationArgs, RepairArgs, WalArgs, WalCommand};

@@ -26,8 +26,8 @@ fn the_parser_contradicts_itself_nowhere() {
 #[test]
 fn every_command_is_in_one_group_and_has_an_example() {
     let grouped: Vec<&str> = GROUPS.iter().flat_map(|(_, names)| names.iter().copied()).collect();
-    let without_target = grouped.iter().find(|name| super::target_of(name).is_none());
-    assert_eq!(without_target, None, "args/target.rs does not say what it works on");
+    let without_target = grouped.iter().find(|name| crate::target::target_of(name).is_none());
+    assert_eq!(without_target, None, "target.rs does not say what it works on");
     let command = command();
     for subcommand in command.get_subcommands() {
         let name = subcommand.get_name();

@@ -2,11 +2,10 @@
 
 use bytes::Bytes;
 use clap::Args;
-use clap_complete::engine::ArgValueCompleter;
 use kvstore::store::usage::UsageQuery;
 
+use super::completes::Completes;
 use super::values;
-use crate::completion;
 
 /// `du`.
 #[derive(Args, Debug)]
@@ -19,7 +18,7 @@ Sizes are those of keys and uncompressed values. `live` counts the current versi
 the replaced or deleted ones that are not compacted yet. The server reads no value for this.")]
 pub(crate) struct DuArgs {
     /// Measure only the keys with this prefix
-    #[arg(value_parser = values::raw(), add = ArgValueCompleter::new(completion::keys))]
+    #[arg(value_parser = values::raw(), add = Completes::Keys)]
     pub(crate) prefix: Option<Bytes>,
     /// Show this many levels of prefixes
     #[arg(long, value_name = "N", default_value_t = UsageQuery::DEPTH_DEFAULT)]

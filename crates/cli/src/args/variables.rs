@@ -9,8 +9,8 @@ use clap::{Arg, Command, ValueEnum};
 use kvstore::store::FeatureLevel;
 
 use super::command_line::CommandLine;
-use super::target::{Target, target_of};
 use crate::output::Format;
+use crate::target::{Target, target_of};
 
 /// The value of a variable, unless it is empty.
 pub(crate) fn set(name: &str) -> Option<std::ffi::OsString> {

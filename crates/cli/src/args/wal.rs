@@ -3,9 +3,8 @@
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
-use clap_complete::engine::ArgValueCompleter;
 
-use crate::completion;
+use super::completes::Completes;
 
 /// `wal`.
 #[derive(Args, Debug)]
@@ -72,7 +71,7 @@ pub(crate) struct LogLocationArgs {
     )]
     pub(crate) data: Option<PathBuf>,
     /// Use this server's data directory from the configuration, unless --data is given
-    #[arg(long, value_name = "ID", add = ArgValueCompleter::new(completion::servers))]
+    #[arg(long, value_name = "ID", add = Completes::Servers)]
     pub(crate) id: Option<String>,
 }
 

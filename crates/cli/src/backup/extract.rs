@@ -7,10 +7,10 @@ use serde_json::{Value, json};
 use tokio::task::spawn_blocking;
 
 use super::replay::{Target, restore};
-use super::time::{local, utc};
 use crate::args::ExtractArgs;
 use crate::exit::Exit;
 use crate::failure::Failure;
+use crate::local_time::{local, utc};
 use crate::output::{self, Answer, size};
 use crate::signals::Signals;
 use crate::snapshot::{Console, NewSnapshot};

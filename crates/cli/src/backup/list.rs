@@ -9,10 +9,10 @@ use serde_json::{Value, json};
 
 use super::archive::Archive;
 use super::catalog::{Catalog, Range};
-use super::time::{local, moment_json, utc};
 use crate::args::{ArchiveArgs, ReadArchiveArgs};
 use crate::exit::Exit;
 use crate::failure::Failure;
+use crate::local_time::{local, moment_json, utc};
 use crate::output::{Answer, size};
 use crate::snapshot::Console;
 

@@ -19,11 +19,9 @@ mod run;
 mod storage;
 #[cfg(test)]
 mod tests;
-pub(crate) mod time;
 mod verify;
 
 pub(crate) use self::replay::{Target, restore};
-pub(crate) use self::storage::Destination;
 use crate::args::{BackupCommand, Global};
 use crate::failure::Failure;
 use crate::runtime;

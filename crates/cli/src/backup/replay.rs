@@ -15,11 +15,11 @@ use super::catalog::{Catalog, Range};
 use super::error::ArchiveError;
 use super::layout::{Base, FileName, Segment};
 use super::prefetch::prefetch;
-use super::storage::Destination;
-use super::time::{describe, local, revision_and_time};
 use crate::args::{ReadArchiveArgs, S3Args};
+use crate::destination::Destination;
 use crate::exit::Exit;
 use crate::failure::Failure;
+use crate::local_time::{describe, local, revision_and_time};
 use crate::scratch::scratch_for;
 use crate::snapshot::Console;
 

@@ -13,10 +13,10 @@ use super::layout::{Base, FileName, Segment, SegmentId};
 use super::list::Listing;
 use super::prefetch::prefetch;
 use super::replay::with_right_key;
-use super::time::revision_and_time;
 use crate::args::VerifyArchiveArgs;
 use crate::exit::Exit;
 use crate::failure::Failure;
+use crate::local_time::revision_and_time;
 use crate::snapshot::{Console, Progress};
 
 /// An error lists at most this many problems.

@@ -133,7 +133,7 @@ fn show(config: &FullConfig, id: Option<&str>) -> Result<Shown, Failure> {
         let is_http =
             |row: &&mut Row| matches!(&*row.name, "server.s1.http" | "server.s1.http_listen");
         for row in rows.iter_mut().filter(is_http) {
-            row.value = Some(super::serve::DEFAULT_HTTP_ADDRESS.to_owned());
+            row.value = Some(crate::new_cluster::DEFAULT_HTTP_ADDRESS.to_owned());
         }
     }
     for (variable, name) in VARIABLES {

@@ -11,12 +11,12 @@ use serde_json::json;
 use tokio::task::{JoinHandle, spawn_blocking};
 use tokio::time::timeout;
 
-use super::keys::{self, Shown};
 use super::write::keys_in_words;
 use crate::args::ExportArgs;
 use crate::context::CommandContext;
 use crate::exit::Exit;
 use crate::failure::Failure;
+use crate::key_output::{self, Shown};
 use crate::output::Format;
 use crate::requests::Selection;
 
@@ -76,7 +76,7 @@ async fn next_chunk(export: &mut Export) -> Result<Option<Vec<u8>>, Failure> {
     {
         match entry.lease {
             Some(_) => export.leased_keys += 1,
-            None => keys::print_line(&mut chunk, Format::Jsonl, &entry, Shown::Value)?,
+            None => key_output::print_line(&mut chunk, Format::Jsonl, &entry, Shown::Value)?,
         }
     }
     Ok((!chunk.is_empty()).then_some(chunk))

@@ -6,10 +6,10 @@ use kvstore::{Cursor, KeyValue, Revision};
 use serde_json::{Value, json};
 
 use crate::args::{GetArgs, ShowArgs};
-use crate::commands::keys::{self, Shown};
 use crate::context::CommandContext;
 use crate::exit::Exit;
 use crate::failure::Failure;
+use crate::key_output::{self, Shown};
 use crate::output::{self, Answer, Format};
 use crate::requests::Selection;
 
@@ -26,13 +26,13 @@ impl Answer for FoundKey {
     }
 
     fn table(&self, out: &mut dyn Write) -> io::Result<()> {
-        let mut table = keys::table(Shown::Value);
-        table.row(keys::row(&self.entry, Shown::Value));
+        let mut table = key_output::table(Shown::Value);
+        table.row(key_output::row(&self.entry, Shown::Value));
         writeln!(out, "{table}")
     }
 
     fn json(&self) -> Value {
-        let mut object = keys::json(&self.entry, Shown::Value);
+        let mut object = key_output::json(&self.entry, Shown::Value);
         object.insert("revision".to_owned(), json!(self.revision.0));
         Value::Object(object)
     }
@@ -103,7 +103,7 @@ pub(crate) async fn get(context: &CommandContext, args: GetArgs) -> Result<(), F
     }
     let is_keys_only = args.keys_only || args.cursor.as_ref().is_some_and(Cursor::is_keys_only);
     let shown = if is_keys_only { Shown::Key } else { Shown::Value };
-    keys::print(context, &selection, list, shown, context.format()).await
+    key_output::print(context, &selection, list, shown, context.format()).await
 }
 
 /// `kvctl show`: a table unless another format is asked for.
@@ -114,5 +114,5 @@ pub(crate) async fn show(context: &CommandContext, args: ShowArgs) -> Result<(),
     };
     let prefix = args.prefix.unwrap_or_default();
     let list = args.at.apply(context.client().list(&prefix));
-    keys::print(context, &Selection::Prefix(prefix), list, Shown::Value, format).await
+    key_output::print(context, &Selection::Prefix(prefix), list, Shown::Value, format).await
 }

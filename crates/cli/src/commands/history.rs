@@ -6,11 +6,11 @@ use std::time::{Instant, UNIX_EPOCH};
 use kvstore::{Change, ChangeKind, HistoryStream, Revision};
 use serde_json::{Value, json};
 
-use super::keys::{self, Shown};
 use crate::args::{CompactArgs, HistoryArgs};
 use crate::context::{self, CommandContext};
 use crate::exit::Exit;
 use crate::failure::Failure;
+use crate::key_output::{self, Shown};
 use crate::output::{self, Answer, Format, Table};
 use crate::requests::Selection;
 
@@ -41,7 +41,7 @@ pub(super) async fn history(context: &CommandContext, args: HistoryArgs) -> Resu
             Format::Text => writeln!(out, "{}", columns(&change, output::visible).join("\t"))?,
             Format::Jsonl => writeln!(out, "{}", change_json(&change))?,
             Format::Value => {
-                keys::print_line(&mut out, Format::Value, &change.entry, Shown::Value)?
+                key_output::print_line(&mut out, Format::Value, &change.entry, Shown::Value)?
             }
             Format::Table | Format::Json => kept.push(change),
         }
@@ -106,7 +106,7 @@ fn columns(change: &Change, escape: fn(&[u8]) -> String) -> Vec<String> {
 pub(super) fn change_json(change: &Change) -> Value {
     let since_1970 = change.time.and_then(|time| time.duration_since(UNIX_EPOCH).ok());
     let minute = since_1970.and_then(|time| u32::try_from(time.as_secs() / 60).ok());
-    kvhttp::json::change(keys::borrowed(&change.entry), minute).into()
+    kvhttp::json::change(key_output::borrowed(&change.entry), minute).into()
 }
 
 /// The oldest revision that can be read after a compaction.

@@ -14,7 +14,6 @@ mod history;
 mod import;
 mod interrupted;
 mod json_fields;
-pub(crate) mod keys;
 mod leader;
 mod lease;
 pub(crate) mod log;
@@ -37,12 +36,13 @@ mod write;
 use std::future::Future;
 use std::pin::pin;
 
+use interrupted::Undertaking;
+
 use crate::args::{Command, inherited_fences};
 use crate::context::CommandContext;
 use crate::exit::Exit;
 use crate::failure::Failure;
 use crate::{bench, help, snapshot};
-use interrupted::Undertaking;
 
 pub(crate) use typed_command::TypedCommand;
 

@@ -6,7 +6,7 @@ use std::path::Path;
 
 use kvstore::Endpoint;
 use kvstore::client::ServerStatus;
-use kvstore::server::{self, FirstRevisionError, NewClusterError, Recovery, ServeError};
+use kvstore::server::{self, NewClusterError, Recovery, ServeError};
 use raft::node::NodeId;
 use raft::storage::{DataDirError, QuorumLossError, RecoveryOptions, RecoveryReport};
 use serde_json::{Value, json};
@@ -17,14 +17,11 @@ use crate::context::can_ask;
 use crate::credentials::{Credentials, check_access};
 use crate::exit::Exit;
 use crate::failure::Failure;
+use crate::new_cluster::no_first_revision;
 use crate::output::{self, Answer};
 use crate::quote::quoted;
 use crate::runtime::block_on;
 use crate::signals::Signals;
-
-/// Follows the commands that start the servers of a new cluster.
-pub(crate) const HTTP_NOTE: &str =
-    "To serve etcd's API, a server needs `http` in the configuration file, or --http HOST:PORT.";
 
 /// `kvctl recover`.
 pub(crate) fn run(global: &Global, args: RecoverArgs) -> Result<(), Failure> {
@@ -220,17 +217,6 @@ impl Answer for NotNeeded {
     fn json(&self) -> Value {
         json!({ "recovered": false, "reason": self.0 })
     }
-}
-
-/// The failure of a recovery or a restore that could reuse revisions of the old cluster.
-pub(crate) fn no_first_revision(error: FirstRevisionError) -> Failure {
-    if let FirstRevisionError::MinimumOutOfRange { .. } = error {
-        return Failure::usage(error.to_string());
-    }
-    Failure::new(Exit::Refused, error.to_string())
-        .detail("nothing was changed: fencing tokens could decrease in the new cluster")
-        .hint("correct the system clock and run this command again")
-        .hint("or add --min-revision N, where N is above every revision that clients have seen")
 }
 
 fn failure(error: ServeError, data: &Path) -> Failure {

@@ -9,7 +9,7 @@ use raft::storage::RecoveryReport;
 use serde_json::{Value, json};
 
 use super::json_fields::key_json;
-use super::recover::HTTP_NOTE;
+use crate::new_cluster::HTTP_NOTE;
 use crate::output::{self, Answer};
 
 /// What a recovery comes to, in words.

@@ -28,12 +28,10 @@ use crate::args::{Global, LogFormat, ServeArgs, variables};
 use crate::exit::Exit;
 use crate::failure::Failure;
 use crate::invocation::Invocation;
+use crate::new_cluster::DEFAULT_HTTP_ADDRESS;
 use crate::platform;
 use crate::quote::quoted;
 use crate::signals::{EarlySignals, ServerSignal, ServerSignals};
-
-/// The HTTP address of a server without a configuration file. The port is etcd's.
-pub(crate) const DEFAULT_HTTP_ADDRESS: &str = "127.0.0.1:2379";
 
 /// A server as a command line describes it.
 pub(crate) struct Server {

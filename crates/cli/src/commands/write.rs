@@ -11,11 +11,12 @@ use serde_json::{Map, Value, json};
 
 use super::TypedCommand;
 use crate::args::{CasArgs, Command, DelArgs, ExpiryArgs, SetArgs, ValueSource};
-use crate::context::{CommandContext, Stdin};
+use crate::context::CommandContext;
 use crate::exit::Exit;
 use crate::failure::Failure;
 use crate::output::{self, Answer};
 use crate::requests::Selection;
+use crate::stdin::Stdin;
 
 /// How long `set` and `cas` wait to learn whether the key had a lease.
 const FORMER_LEASE_TIMEOUT: Duration = Duration::from_millis(500);

@@ -6,9 +6,9 @@ use bytes::Bytes;
 use kvstore::{Error, KeyValue};
 use serde_json::{Map, Value, json};
 
-use crate::commands::keys::{self, Shown};
 use crate::context::CommandContext;
 use crate::failure::Failure;
+use crate::key_output::{self, Shown};
 use crate::output::{Answer, Format, visible};
 use crate::signals::Signals;
 
@@ -58,7 +58,7 @@ impl Answer for Leader {
         let Some(leader) = &self.0 else { return json!({ "type": "none" }) };
         let mut object = Map::from_iter([("type".to_owned(), json!("leader"))]);
         object.insert("token".to_owned(), json!(leader.create_revision.0));
-        object.extend(keys::json(leader, Shown::Value));
+        object.extend(key_output::json(leader, Shown::Value));
         object.into()
     }
 

@@ -26,9 +26,10 @@ pub(crate) use self::console::{Console, Progress};
 use self::input::{Input, Snapshot};
 pub(crate) use self::new_file::NewSnapshot;
 use crate::args::{Global, SnapshotCommand, SnapshotFileArgs, SnapshotShowArgs};
-use crate::context::{CommandContext, Stdin};
+use crate::context::CommandContext;
 use crate::failure::Failure;
 use crate::output::Answer;
+use crate::stdin::Stdin;
 
 /// The parts of `kvctl snapshot` that need no server.
 pub(crate) fn offline(global: &Global, command: SnapshotCommand) -> Result<(), Failure> {

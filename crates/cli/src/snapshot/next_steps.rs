@@ -8,8 +8,8 @@ use raft::storage::RestoreOptions;
 
 use super::etcd_steps;
 use super::target::RestoreTarget;
-use crate::commands::serve::DEFAULT_HTTP_ADDRESS;
 use crate::invocation::Invocation;
+use crate::new_cluster::DEFAULT_HTTP_ADDRESS;
 use crate::quote::quoted;
 
 /// What to type after a restore.

@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 
 use super::next_steps::NextSteps;
 use super::target::RestoreTarget;
-use crate::commands::recover::HTTP_NOTE;
+use crate::new_cluster::HTTP_NOTE;
 use crate::output::Answer;
 use crate::quote::quoted;
 

@@ -11,9 +11,9 @@ use raft::storage::SnapshotFile;
 use super::console::Console;
 use super::file;
 use super::input::Snapshot;
-use crate::commands::keys::{self, Shown};
 use crate::exit::Exit;
 use crate::failure::Failure;
+use crate::key_output::{self, Shown};
 use crate::output::{self, Format};
 
 /// A table needs all its rows in memory, so more keys make several tables.
@@ -33,12 +33,12 @@ pub(super) fn show(
             if rows.len() == TABLE_ROWS_MAX {
                 print_table(&mut out, &mut rows)?;
             }
-            rows.push(keys::row(entry, Shown::Value));
+            rows.push(key_output::row(entry, Shown::Value));
             Ok(())
         }
-        Format::Value => keys::print_line(&mut out, format, entry, Shown::Value),
+        Format::Value => key_output::print_line(&mut out, format, entry, Shown::Value),
         Format::Text | Format::Json | Format::Jsonl => {
-            keys::print_line(&mut out, Format::Jsonl, entry, Shown::Value)
+            key_output::print_line(&mut out, Format::Jsonl, entry, Shown::Value)
         }
     };
     let mut lost_keys = Vec::new();
@@ -88,7 +88,7 @@ fn print_keys(
 }
 
 fn print_table(out: &mut impl Write, rows: &mut Vec<Vec<String>>) -> io::Result<()> {
-    let mut table = keys::table(Shown::Value);
+    let mut table = key_output::table(Shown::Value);
     rows.drain(..).for_each(|row| table.row(row));
     writeln!(out, "{table}")
 }

@@ -99,7 +99,6 @@ pub use units::{Age, format_short_size, format_size, parse_duration, parse_ttl};
 #[doc(hidden)]
 pub use url::Url;
 
-use crate::store::command::CommandLimits;
 use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::fmt;
@@ -107,6 +106,8 @@ use std::io;
 use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
+
+use crate::store::command::CommandLimits;
 
 /// The variable that names the configuration file.
 pub const CONFIG_VARIABLE: &str = "KVCTL_CONFIG";
@@ -157,9 +158,6 @@ pub struct FullConfig {
     /// The line of each key in the file.
     lines: BTreeMap<String, u64>,
 }
-
-/// The default of `[limits] cache`. The page cache of the operating system serves the other reads.
-pub(crate) const CACHE_BYTES: u64 = 64 << 20;
 
 /// Where a configuration came from.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -467,7 +465,7 @@ impl Default for FullConfig {
             raft: RaftConfig::default(),
             wal: WalOptions::default(),
             limits: Limits::default(),
-            cache_bytes: CACHE_BYTES,
+            cache_bytes: crate::CACHE_BYTES,
             history: HistoryConfig::default(),
             http: HttpConfig::default(),
             auth: AuthConfig::default(),

@@ -8,6 +8,14 @@ mod lines;
 mod servers;
 mod tls;
 
+use std::collections::BTreeMap;
+use std::ops::{Range, RangeInclusive};
+use std::path::Path;
+use std::time::Duration;
+
+use toml::Spanned;
+use toml::de::{DeTable, DeValue};
+
 use super::encoding::find_copied;
 use super::units::{self, GIBIBYTE, KIBIBYTE, Size};
 use super::{
@@ -15,12 +23,6 @@ use super::{
     IO_THREADS_MAX, Limits, NodeOptions, RaftConfig, Source, WalMode, WalOptions,
 };
 use crate::wire::handshake::CLUSTER_NAME_BYTES_MAX;
-use std::collections::BTreeMap;
-use std::ops::{Range, RangeInclusive};
-use std::path::Path;
-use std::time::Duration;
-use toml::Spanned;
-use toml::de::{DeTable, DeValue};
 
 type Value<'a> = Spanned<DeValue<'a>>;
 
@@ -317,7 +319,7 @@ fn limits_config(limits: &Table<'_>) -> Result<Limits, ConfigError> {
 }
 
 fn cache_bytes(limits: &Table<'_>) -> Result<u64, ConfigError> {
-    Ok(limits.size("cache", 0..=1024 * GIBIBYTE)?.unwrap_or(super::CACHE_BYTES))
+    Ok(limits.size("cache", 0..=1024 * GIBIBYTE)?.unwrap_or(crate::CACHE_BYTES))
 }
 
 impl<'a> Table<'a> {

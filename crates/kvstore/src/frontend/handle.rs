@@ -14,8 +14,8 @@ use super::server_state::{PublishedState, ServerState};
 use super::tokens::{IssuedTokens, LoginPolicy};
 use super::watch::poll::Subscription;
 use super::watch::registry::SharedRegistry;
+use crate::event::feed::{LogFeed, LogSubscription};
 use crate::metrics::WatchMetrics;
-use crate::server::{LogFeed, LogSubscription};
 use crate::service::{
     Caller, ErrorKind, Operation, Proposal, Request, Response, ResponseBody, Routing, Scope,
     ServiceError, TIMEOUT_MAX,

@@ -21,7 +21,7 @@ use super::server_state::PublishedState;
 use super::tokens::LoginPolicy;
 use super::watch::registry::SharedRegistry;
 use super::worker::{Mail, Worker, WorkerParts};
-use crate::server::LogFeed;
+use crate::event::feed::LogFeed;
 use crate::service::PENDING_BYTES_MAX;
 use crate::store::View;
 use crate::store::command::CommandLimits;

@@ -125,7 +125,6 @@ pub use tls::StandaloneTls;
 use self::error::Failures;
 use self::event_loop::EventLoop;
 use self::events::EventSink;
-pub(crate) use self::events::LogFeed;
 use self::events::event_log::EventLog;
 use self::loop_timer::LoopTimer;
 use self::net::bind::SHARES_PORTS;

@@ -7,12 +7,12 @@ use raft::node::Index;
 
 use super::error::ServiceError;
 use super::host::{Host, current_leader};
-use super::members::member_number;
 use super::publisher::attributes_of;
 use super::refusal;
 use super::request::Requester;
 use super::response::{ClusterReport, MemberReport};
 use super::state::Service;
+use crate::etcd_members::member_number;
 use crate::leader::quota::StorageUsage;
 use crate::store::MemberAttributes;
 

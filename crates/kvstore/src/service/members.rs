@@ -7,8 +7,8 @@
 use std::time::Duration;
 
 use raft::node::{
-    Change, ChangeError, Configuration, Index, LearnerPlan, Member, Node, ProgressState,
-    ReservationChange, RoleName, Term, majority,
+    Change, ChangeError, Index, LearnerPlan, Member, Node, ProgressState, ReservationChange,
+    RoleName, Term, majority,
 };
 use raft::replica::Token;
 
@@ -17,6 +17,7 @@ use super::host::Host;
 use super::peer_urls::{plan_member_update, plan_reservation, plan_reservation_update};
 use super::refusal;
 use super::request::{Admin, NumberedChange, Operation};
+use crate::etcd_members::member_number;
 use crate::store::Store;
 use crate::wire::admin::MemberChange;
 
@@ -30,15 +31,6 @@ enum Plan {
     Reservations(ReservationChange),
     /// The learner is already going to vote.
     Nothing,
-}
-
-/// The number by which etcd's API names a member: that of the reservation which it has claimed, or
-/// else one that depends on its data directory. It is never 0.
-#[must_use]
-pub fn member_number(configuration: &Configuration, member: Member) -> u64 {
-    // The incarnation is a random number already.
-    let name = u64::from(crc32fast::hash(member.id.as_str().as_bytes()));
-    configuration.claimed_id(member).unwrap_or((member.incarnation.0 ^ (name << 32)).max(1))
 }
 
 /// Lets `kvctl member remove` name a reservation by its number.

@@ -49,14 +49,13 @@ mod turn;
 mod value_check;
 mod waiting;
 
+pub use crate::etcd_members::{member_number, peer_urls};
 pub use crate::machine::background::BackgroundCommand;
 pub use crate::machine::observed::Machine;
 pub use crate::store::auth::Caller;
 pub use error::{Effect, ErrorKind, MemberError, Outage, ServiceError};
 pub use forward::message::{Attempt, ForwardMessage, ForwardedOperation};
 pub use host::{Host, SendError};
-pub use members::member_number;
-pub use peer_urls::peer_urls;
 pub use raft::node::{Reservation, ReservedRole};
 pub use request::{
     Admin, Inspection, NumberedChange, Operation, PeerReports, Proposal, REQUEST_OVERHEAD_BYTES,

@@ -8,14 +8,8 @@ use raft::node::{AddressUrls, Configuration, Member, Reservation, ReservationCha
 use super::error::{ErrorKind, MemberError, ServiceError};
 use super::publisher::attributes_of;
 use crate::config::Url;
+use crate::etcd_members::peer_urls;
 use crate::store::{MemberAttributes, Store, UrlList};
-
-/// The URLs of the member or reservation at `address`. `has_tls` applies if none are recorded.
-#[must_use]
-pub fn peer_urls(configuration: &Configuration, address: &str, has_tls: bool) -> Vec<String> {
-    let implied = || vec![Url { has_tls, address: address.to_owned() }.to_string()];
-    configuration.urls_of(address).map_or_else(implied, <[String]>::to_vec)
-}
 
 pub(super) fn plan_reservation(
     configuration: &Configuration,

@@ -133,7 +133,7 @@ impl Default for ValueOptions {
         ValueOptions {
             inline_bytes_max: 256,
             file_bytes: 16 << 20,
-            cache_bytes: crate::config::CACHE_BYTES,
+            cache_bytes: crate::CACHE_BYTES,
             load_attempts_max: 200,
             scrub_bytes_per_second: 2 << 20,
         }

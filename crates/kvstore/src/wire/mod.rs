@@ -25,9 +25,6 @@ pub mod details;
 pub mod digest;
 #[doc(hidden)]
 pub mod feed;
-#[cfg(feature = "service")]
-#[doc(hidden)]
-pub mod forward;
 pub mod frame;
 pub mod handshake;
 pub mod lease;

@@ -33,11 +33,11 @@ use super::catalog::Catalog;
 use super::keys::Keys;
 use super::layout::{Base, ChainEnd, FileName, Request, WriterSettings};
 use super::storage;
-use super::time::describe;
 use crate::args::{BackupRunArgs, Global};
 use crate::context::CommandContext;
 use crate::exit::Exit;
 use crate::failure::Failure;
+use crate::local_time::describe;
 use crate::output::size;
 use crate::signals::Signals;
 

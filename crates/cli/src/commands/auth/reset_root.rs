@@ -10,12 +10,12 @@ use serde_json::json;
 
 use super::answers::Done;
 use crate::args::{Global, LogLocationArgs, Password};
-use crate::context::Stdin;
 use crate::exit::Exit;
 use crate::failure::Failure;
 use crate::output::{self, Format, whole_seconds};
 use crate::quote::quoted;
 use crate::staged_file::StagedFile;
+use crate::stdin::Stdin;
 use crate::{password, runtime, wal};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(50);

@@ -14,10 +14,11 @@ use super::document::{self, DocumentError};
 use super::format::Format;
 use super::record::{self, RECORD_BYTES_MAX, Rules};
 use crate::args::ImportArgs;
-use crate::context::{CommandContext, Stdin};
+use crate::context::CommandContext;
 use crate::exit::Exit;
 use crate::failure::Failure;
 use crate::file_kind::FileKind;
+use crate::stdin::Stdin;
 use crate::text_lines::{TextError, TextLines};
 
 const ETCD_LINES_WARNING: &str = "the lines look like the `kvs` of etcd, but base64 in JSON Lines \

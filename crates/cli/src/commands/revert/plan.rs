@@ -10,10 +10,11 @@ use tokio::task::spawn_blocking;
 
 use super::spool::{Action, Spool, Step};
 use crate::args::RevertArgs;
-use crate::backup::{Target, restore, time};
+use crate::backup::{Target, restore};
 use crate::context::CommandContext;
 use crate::exit::Exit;
 use crate::failure::Failure;
+use crate::local_time;
 use crate::requests::Selection;
 use crate::snapshot::{Console, hex};
 
@@ -53,7 +54,7 @@ pub(super) async fn earlier_keys(
         let scratch = std::env::temp_dir();
         let (replay, moment, cluster_id) =
             restore((&archive, &s3), &keys, target, (&scratch, &console))?;
-        console.note(&format!("read {} from the archive", time::describe(moment)));
+        console.note(&format!("read {} from the archive", local_time::describe(moment)));
         if page.is_some_and(|page| hex(&page.cluster_id) != cluster_id) {
             console.warn(OTHER_CLUSTER);
         }

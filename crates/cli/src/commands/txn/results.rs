@@ -9,11 +9,11 @@ use kvstore::{Deleted, Keys, OpResult, Revision, TxnResponse};
 use serde_json::{Map, Value, json};
 
 use crate::commands::get::{Count, FoundKey};
-use crate::commands::keys::{KeyPage, Shown};
 use crate::commands::write::WriteAnswer;
 use crate::context::CommandContext;
 use crate::exit::Exit;
 use crate::failure::Failure;
+use crate::key_output::{KeyPage, Shown};
 use crate::output::{self, Answer, Format};
 
 /// A key that a get has not found. Only a JSON document has an entry for it.

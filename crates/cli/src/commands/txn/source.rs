@@ -12,9 +12,10 @@ use super::builder::Mistake;
 use super::{json, text};
 use crate::args::TxnArgs;
 use crate::commands::TypedCommand;
-use crate::context::{CommandContext, Stdin};
+use crate::context::CommandContext;
 use crate::exit::Exit;
 use crate::failure::Failure;
+use crate::stdin::Stdin;
 use crate::text_lines::{TextError, TextLines};
 
 /// The largest command fits, with every byte escaped as `\u0000`.

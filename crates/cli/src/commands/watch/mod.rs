@@ -5,18 +5,18 @@ mod command;
 use std::io::{self, Write};
 use std::time::Duration;
 
+use command::Batch;
 use kvstore::{Change, ChangeKind, ErrorKind, Events, Revision, Watcher};
 use serde_json::{Value, json};
 use tokio::time::{Instant, timeout};
 
 use super::history::{change_json, type_name};
-use super::keys::{self, Shown};
 use crate::args::{EventType, WatchArgs};
 use crate::context::CommandContext;
 use crate::failure::Failure;
+use crate::key_output::{self, Shown};
 use crate::output::{Format, visible};
 use crate::pipeline;
-use command::Batch;
 
 /// Continuous changes delay the command by at most this many `--debounce` intervals.
 const DEBOUNCE_INTERVALS_MAX: u32 = 10;
@@ -178,7 +178,7 @@ fn print(out: &mut Vec<u8>, format: Format, change: &Change, args: &WatchArgs) -
     let Change { entry, previous, .. } = change;
     match format {
         Format::Json | Format::Jsonl => writeln!(out, "{}", event_json(change, args)),
-        Format::Value => keys::print_line(out, format, entry, Shown::Value),
+        Format::Value => key_output::print_line(out, format, entry, Shown::Value),
         Format::Text | Format::Table => {
             let (key, value) = (visible(&entry.key), visible(&entry.value));
             write!(out, "{}\t{}\t{key}\t{value}", type_name(change), entry.mod_revision)?;
@@ -193,7 +193,7 @@ fn print(out: &mut Vec<u8>, format: Format, change: &Change, args: &WatchArgs) -
 fn event_json(change: &Change, args: &WatchArgs) -> Value {
     let mut event = change_json(change);
     if let Some(object) = event.as_object_mut().filter(|_| args.prev) {
-        let previous = change.previous.as_ref().map(|it| keys::json(it, Shown::Value));
+        let previous = change.previous.as_ref().map(|it| key_output::json(it, Shown::Value));
         object.insert("prev".to_owned(), json!(previous));
     }
     event

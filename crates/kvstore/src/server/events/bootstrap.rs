@@ -6,7 +6,7 @@ use raft::bootstrap::{ClusterToJoin, KnownAs, ServerAddr};
 use raft::node::NodeId;
 
 use super::description::{Names, event};
-use super::record::Record;
+use crate::event::record::Record;
 use crate::server::text::shell_word;
 
 pub(super) fn waiting(missing: &[NodeId]) -> Record {

@@ -4,7 +4,7 @@ use std::fmt;
 
 use raft::node::NodeId;
 
-use super::record::{Level, Record};
+use crate::event::record::{Level, Record};
 
 /// The names of all values of `Event`. The log also has newer events, which are only records.
 pub const EVENT_NAMES: [&str; 53] = [

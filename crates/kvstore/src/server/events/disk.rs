@@ -5,8 +5,8 @@ use std::time::Duration;
 use raft::node::{DamageEvent, Index, NodeId};
 
 use super::description::{Entries, Names, event};
-use super::field::milliseconds;
-use super::record::Record;
+use crate::event::field::milliseconds;
+use crate::event::record::Record;
 
 pub(super) fn slow(write: Duration) -> Record {
     let ms = milliseconds(write);

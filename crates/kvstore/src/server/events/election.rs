@@ -6,8 +6,8 @@ use std::time::Duration;
 use raft::node::{CampaignBlocker, CampaignReason, NodeId, StepDown, Term, VoteKind, VoteRefusal};
 
 use super::description::{Names, event};
-use super::field::milliseconds;
-use super::record::{Level, Record};
+use crate::event::field::milliseconds;
+use crate::event::record::{Level, Record};
 
 pub(super) fn pre_vote_started(term: Term, silent: Duration, asked: &[NodeId]) -> Record {
     let (ms, others) = (milliseconds(silent), Names(asked));

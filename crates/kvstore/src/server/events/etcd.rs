@@ -5,7 +5,7 @@ use raft::node::NodeId;
 
 use super::description::EVENT_NAMES;
 use super::format::{escape_controls, json_string};
-use super::record::{Level, Record};
+use crate::event::record::{Level, Record};
 
 /// Scripts conclude from this message that the server is still a member, so the peer must list it.
 pub(in crate::server) fn peer_connected(peer: NodeId) -> Record {

@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use super::field::{Field, milliseconds};
-use super::record::Record;
 use crate::clock::{self, utc_time};
+use crate::event::field::{Field, milliseconds};
+use crate::event::record::Record;
 
 impl Record {
     /// Formats the record for people, without a final newline.

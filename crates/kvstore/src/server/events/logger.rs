@@ -4,13 +4,14 @@
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-use tokio::sync::broadcast::{self, error::RecvError};
+use tokio::sync::broadcast;
 use tokio::time::sleep;
 
 use super::recent::RecentEvents;
-use super::record::Record;
 use super::repeats::Repeats;
 use crate::clock;
+use crate::event::feed::LogFeed;
+use crate::event::record::Record;
 use crate::wire::server_report::RecentEvent;
 
 /// The most records that wait for a subscriber.
@@ -113,45 +114,11 @@ impl State {
     }
 }
 
-/// Creates subscriptions to a logger, without keeping the logger alive.
-#[derive(Clone, Debug)]
-pub(crate) struct LogFeed {
-    server: String,
-    subscribers: Option<broadcast::WeakSender<Arc<Record>>>,
-}
-
-impl LogFeed {
-    pub(crate) fn subscribe(&self) -> LogSubscription {
-        let sender = self.subscribers.as_ref().and_then(broadcast::WeakSender::upgrade);
-        LogSubscription { server: self.server.clone(), records: sender.map(|it| it.subscribe()) }
-    }
-}
-
-/// The records that a server logs after the subscription was made.
-#[derive(Debug)]
-pub struct LogSubscription {
-    server: String,
-    records: Option<broadcast::Receiver<Arc<Record>>>,
-}
-
-impl LogSubscription {
-    /// Waits for the next record, and returns `None` when the server has stopped. A subscriber that
-    /// falls behind receives [`Record::dropped`] in place of the oldest records. The method is
-    /// cancel safe.
-    pub async fn next(&mut self) -> Option<Arc<Record>> {
-        match self.records.as_mut()?.recv().await {
-            Ok(record) => Some(record),
-            Err(RecvError::Lagged(count)) => Some(Arc::new(Record::dropped(&self.server, count))),
-            Err(RecvError::Closed) => None,
-        }
-    }
-}
-
 #[cfg(test)]
 mod tests {
-    use super::super::field::Field;
-    use super::super::record::Level;
     use super::*;
+    use crate::event::field::Field;
+    use crate::event::record::Level;
 
     #[tokio::test]
     async fn a_slow_subscriber_learns_how_many_records_it_missed() {

@@ -5,8 +5,8 @@ use std::fmt;
 use raft::node::{Configuration, Index, LearnerPlan, NodeId, Voter};
 
 use super::description::{Names, event};
-use super::field::Field;
-use super::record::Record;
+use crate::event::field::Field;
+use crate::event::record::Record;
 
 pub(super) fn changed(index: Index, configuration: &Configuration) -> Record {
     let ids = |voters: &[Voter]| -> Field {

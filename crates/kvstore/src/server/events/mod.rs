@@ -11,14 +11,12 @@ mod disk;
 mod election;
 pub(super) mod etcd;
 pub(super) mod event_log;
-mod field;
 mod format;
 mod logger;
 pub(super) mod members;
 mod node;
 pub(super) mod process;
 mod recent;
-mod record;
 mod repeats;
 mod replication;
 mod snapshot;
@@ -34,10 +32,10 @@ use ::raft::node::{Event as NodeEvent, NodeId};
 use ::raft::replica::SnapshotEvent;
 
 pub use self::description::EVENT_NAMES;
-pub use self::field::Field;
-pub(crate) use self::logger::LogFeed;
-pub use self::logger::{LogSubscription, Logger};
-pub use self::record::{Level, Record};
+pub use self::logger::Logger;
+pub use crate::event::feed::LogSubscription;
+pub use crate::event::field::Field;
+pub use crate::event::record::{Level, Record};
 use crate::store::FeatureLevel;
 
 /// The callback of a program that runs a server. It receives every [`Event`], also a repeated one.

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use raft::node::Event;
 
-use super::record::Record;
 use super::{disk, election, members, replication};
+use crate::event::record::Record;
 
 pub(super) fn describe(event: &Event, tick: Duration) -> Record {
     let time = |ticks: &u32| tick * *ticks;

@@ -4,8 +4,8 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use super::description::{Entries, event};
-use super::field::milliseconds;
-use super::record::{Level, Record};
+use crate::event::field::milliseconds;
+use crate::event::record::{Level, Record};
 use crate::store::FeatureLevel;
 
 pub(super) fn recovered(term: u64, entries: u64, snapshot: u64, took: Duration) -> Record {

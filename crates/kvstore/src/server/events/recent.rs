@@ -3,8 +3,8 @@
 
 use std::collections::VecDeque;
 
-use super::field::{Field, milliseconds};
-use super::record::Record;
+use crate::event::field::{Field, milliseconds};
+use crate::event::record::Record;
 use crate::wire::server_report::{EVENT_BYTES_MAX, EVENTS_MAX, RecentEvent};
 
 /// While more than this many events are frequent ones, the oldest of those is dropped first.
@@ -60,8 +60,8 @@ impl RecentEvents {
 
 #[cfg(test)]
 mod tests {
-    use super::super::record::Level;
     use super::*;
+    use crate::event::record::Level;
 
     #[test]
     fn frequent_events_do_not_displace_elections_and_other_events_are_not_kept() {

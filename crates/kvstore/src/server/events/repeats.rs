@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-use super::record::Record;
+use crate::event::record::Record;
 
 const INTERVAL: Duration = Duration::from_secs(10);
 

@@ -3,7 +3,7 @@
 use raft::node::{Index, Member, NodeId};
 
 use super::description::event;
-use super::record::Record;
+use crate::event::record::Record;
 
 pub(super) fn follower_lags(follower: NodeId, from: Index, to: Index) -> Record {
     event("lags")

@@ -5,8 +5,8 @@ use std::fmt;
 use raft::replica::SnapshotEvent;
 
 use super::description::event;
-use super::field::milliseconds;
-use super::record::Record;
+use crate::event::field::milliseconds;
+use crate::event::record::Record;
 
 pub(super) fn describe(it: &SnapshotEvent) -> Record {
     match it {

@@ -2,8 +2,8 @@
 
 use std::net::SocketAddr;
 
-use super::record::{Level, Record};
 use crate::clock::utc_time;
+use crate::event::record::{Level, Record};
 use crate::wire::tls::CertificateExpiry;
 
 /// A client often has a few connections, and an audit needs the port of each.

@@ -19,14 +19,15 @@ use tokio::time::Instant;
 use super::open_connection::OpenConnection;
 use super::other_program::OtherProgram;
 use super::snapshot_channel::SnapshotChannel;
+use crate::forward;
 use crate::metrics::{Histogram, PeerTraffic};
 use crate::server::meter::round_trips::RoundTrips;
 use crate::service::{ForwardMessage, SendError};
 use crate::wire::digest::{self, DigestMessage};
 use crate::wire::frame::FrameError;
+use crate::wire::peer;
 use crate::wire::repair::{self, RepairMessage};
 use crate::wire::server_report::{self, ReportMessage};
-use crate::wire::{forward, peer};
 
 /// How long a connection is kept that is needed no more.
 pub(super) const UNNEEDED_MAX: Duration = Duration::from_secs(5);

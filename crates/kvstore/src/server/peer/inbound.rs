@@ -15,6 +15,7 @@ use super::connections::LeaderCrashCheck;
 use super::open_connection::OpenConnection;
 use super::verify::verify_by_dial_back;
 use super::{PeerCredential, Peers};
+use crate::forward;
 use crate::peer_identity::{Decision, HandshakeError, PeerSession};
 use crate::server::error::ServeError;
 use crate::server::events::etcd;
@@ -27,7 +28,7 @@ use crate::transport::buffered_socket::{BufferedSocket, Reading};
 use crate::wire::frame::{self, FRAME_BYTES_MAX};
 use crate::wire::handshake::{PeerHello, Refused, RefusedReason};
 use crate::wire::peer::{self, PeerMessage, Recipient};
-use crate::wire::{DecodeError, digest, forward, repair, server_report};
+use crate::wire::{DecodeError, digest, repair, server_report};
 
 /// Reads the messages of a server that has connected, until it hangs up. If it led, it may have
 /// crashed.

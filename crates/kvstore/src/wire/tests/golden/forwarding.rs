@@ -6,6 +6,7 @@ use raft::StateMachine;
 use raft::node::{Boot, Incarnation};
 
 use super::{Golden, every, units};
+use crate::forward;
 use crate::service::{
     Attempt, Caller, Effect, ErrorKind, ForwardMessage, ForwardedOperation, MemberError,
     NumberedChange, Reservation, ReservedRole, ServiceError,
@@ -16,7 +17,7 @@ use crate::store::{
 };
 use crate::wire::lease::{LeasePage, LeaseSubject};
 use crate::wire::peer::Recipient;
-use crate::wire::{Frame, forward, frame};
+use crate::wire::{Frame, frame};
 
 const TO: Recipient = Recipient { incarnation: Incarnation(9), boot: Boot(3) };
 const ATTEMPT: Attempt = Attempt { request: 300, number: 2 };

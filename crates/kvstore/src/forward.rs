@@ -2,10 +2,10 @@
 
 use bytes::{BufMut, Bytes, BytesMut};
 
-use super::frame::{self, FRAME_BYTES_MAX, Frame, FrameError, Kind};
-use super::peer::Recipient;
 use crate::service::{ForwardMessage, ForwardedOperation};
 use crate::store::codec::{self, DecodeError};
+use crate::wire::frame::{self, FRAME_BYTES_MAX, Frame, FrameError, Kind};
+use crate::wire::peer::Recipient;
 
 /// A forwarded request, or the leader's response to one.
 pub const FORWARD: Kind = Kind(0x43);

@@ -50,13 +50,13 @@ pub struct Record {
     /// The text for people. It can contain control characters, which the formats escape.
     pub message: String,
     /// One or two words that precede the message in the `story` field.
-    pub(super) label: &'static str,
+    pub(crate) label: &'static str,
     /// Distinguishes the causes of the event `warning`.
-    pub(super) kind: Option<&'static str>,
+    pub(crate) kind: Option<&'static str>,
     /// `None` if every record of this event is logged.
-    pub(super) group: Option<String>,
+    pub(crate) group: Option<String>,
     /// How many records of the group are logged before the logger starts to count them.
-    pub(super) burst: u32,
+    pub(crate) burst: u32,
 }
 
 impl Record {
@@ -108,18 +108,18 @@ impl Record {
     }
 
     /// Sets the message and its label.
-    pub(super) fn line(mut self, label: &'static str, message: impl fmt::Display) -> Record {
+    pub(crate) fn line(mut self, label: &'static str, message: impl fmt::Display) -> Record {
         (self.label, self.message) = (label, message.to_string());
         self
     }
 
     /// The label in a column, and the message.
-    pub(super) fn story(&self) -> String {
+    pub(crate) fn story(&self) -> String {
         format!("{:<11} {}", self.label, self.message)
     }
 
     /// Limits the memory that the record uses in queues and summaries.
-    pub(super) fn truncate(&mut self) {
+    pub(crate) fn truncate(&mut self) {
         let fields = self.fields.iter_mut().filter_map(|(_, field)| match field {
             Field::Text(text) => Some(text),
             _ => None,

@@ -98,7 +98,7 @@ pub(crate) fn local(time_ms: u64) -> String {
 }
 
 /// `2026-12-27T13:05:00.000Z`.
-pub(super) fn utc(time_ms: u64) -> String {
+pub(crate) fn utc(time_ms: u64) -> String {
     format!("{:.3}", timestamp(time_ms))
 }
 
@@ -107,11 +107,11 @@ pub(crate) fn describe(moment: Moment) -> String {
     format!("revision {}", revision_and_time(moment))
 }
 
-pub(super) fn revision_and_time(moment: Moment) -> String {
+pub(crate) fn revision_and_time(moment: Moment) -> String {
     format!("{} ({})", moment.revision, local(moment.time_ms))
 }
 
-pub(super) fn moment_json(moment: Moment) -> Value {
+pub(crate) fn moment_json(moment: Moment) -> Value {
     json!({ "revision": moment.revision.0, "time": utc(moment.time_ms) })
 }
 

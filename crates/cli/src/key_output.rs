@@ -23,7 +23,7 @@ pub(crate) enum Shown {
 }
 
 /// Reads keys and prints them.
-pub(super) async fn print(
+pub(crate) async fn print(
     context: &CommandContext,
     selection: &Selection,
     list: List,
@@ -99,9 +99,9 @@ pub(crate) fn print_line(
 }
 
 /// Keys that have all arrived.
-pub(super) struct KeyPage<'a> {
-    pub(super) page: &'a Page,
-    pub(super) shown: Shown,
+pub(crate) struct KeyPage<'a> {
+    pub(crate) page: &'a Page,
+    pub(crate) shown: Shown,
 }
 
 impl KeyPage<'_> {
@@ -172,7 +172,7 @@ pub(crate) fn json(entry: &KeyValue, shown: Shown) -> Map<String, Value> {
 }
 
 /// A key in the form that the store and the REST API use.
-pub(super) fn borrowed(entry: &KeyValue) -> EntryRef<'_> {
+pub(crate) fn borrowed(entry: &KeyValue) -> EntryRef<'_> {
     let &KeyValue { create_revision, mod_revision, version, lease, .. } = entry;
     let state = KeyState { create_revision, mod_revision, version };
     EntryRef { key: &entry.key, value: &entry.value, state, lease }
