@@ -1,7 +1,7 @@
 package main
 
 import (
-	"bytes"
+	"context"
 	"errors"
 	"fmt"
 	"maps"
@@ -11,6 +11,8 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"google.golang.org/protobuf/proto"
+
+	"kvctl/interop/internal/state"
 )
 
 // counts is what was compared.
@@ -35,10 +37,12 @@ func (w *workload) compare(etcdEndpoint, kvctlEndpoint string, saved int64, tota
 	if err := w.compareKeys(etcd, kvctl, saved, total); err != nil {
 		return err
 	}
-	for _, describe := range []func(*clientv3.Client) ([]string, error){w.describeLeases, w.describeAuth} {
-		want, err1 := describe(etcd)
-		got, err2 := describe(kvctl)
-		if err := errors.Join(err1, err2, equalLines(want, got)); err != nil {
+	for _, describe := range []func(context.Context, *clientv3.Client) ([]string, error){
+		state.Leases, state.Auth,
+	} {
+		want, err1 := describe(w.ctx, etcd)
+		got, err2 := describe(w.ctx, kvctl)
+		if err := errors.Join(err1, err2, state.Equal(want, got)); err != nil {
 			return err
 		}
 	}
@@ -47,18 +51,6 @@ func (w *workload) compare(etcdEndpoint, kvctlEndpoint string, saved int64, tota
 		return err
 	}
 	return w.checkContinuation(etcd, kvctl, saved)
-}
-
-func equalLines(want, got []string) error {
-	for i := range min(len(want), len(got)) {
-		if want[i] != got[i] {
-			return fmt.Errorf("etcd has %.300s, kvctl has %.300s", want[i], got[i])
-		}
-	}
-	if len(want) != len(got) || len(want) == 0 {
-		return fmt.Errorf("etcd has %d items, kvctl has %d", len(want), len(got))
-	}
-	return nil
 }
 
 func (w *workload) compareKeys(etcd, kvctl *clientv3.Client, saved int64, total *counts) error {
@@ -83,49 +75,6 @@ func (w *workload) compareKeys(etcd, kvctl *clientv3.Client, saved int64, total 
 	return nil
 }
 
-func (w *workload) describeLeases(client *clientv3.Client) (lines []string, err error) {
-	list, err := client.Leases(w.ctx)
-	if err != nil {
-		return nil, err
-	}
-	for _, lease := range list.Leases {
-		state, err := client.TimeToLive(w.ctx, lease.ID, clientv3.WithAttachedKeys())
-		if err != nil {
-			return nil, err
-		}
-		slices.SortFunc(state.Keys, bytes.Compare)
-		lines = append(lines, fmt.Sprintf("lease %d, TTL %d: %q", lease.ID, state.GrantedTTL, state.Keys))
-	}
-	slices.Sort(lines)
-	return lines, nil
-}
-
-func (w *workload) describeAuth(client *clientv3.Client) (lines []string, err error) {
-	users, err1 := client.UserList(w.ctx)
-	roles, err2 := client.RoleList(w.ctx)
-	if err := errors.Join(err1, err2); err != nil {
-		return nil, err
-	}
-	for _, name := range users.Users {
-		user, err := client.UserGet(w.ctx, name)
-		if err != nil {
-			return nil, err
-		}
-		lines = append(lines, fmt.Sprintf("user %s: %q", name, user.Roles))
-	}
-	for _, name := range roles.Roles {
-		role, err := client.RoleGet(w.ctx, name)
-		if err != nil {
-			return nil, err
-		}
-		lines = append(lines, "role "+name)
-		for _, p := range role.Perm {
-			lines = append(lines, fmt.Sprintf("%v from %q to %q", p.PermType, p.Key, p.RangeEnd))
-		}
-	}
-	return lines, nil
-}
-
 // compareAccess logs in as each user, and compares which requests are allowed.
 func (w *workload) compareAccess(etcdEndpoint, kvctlEndpoint string, total *counts) error {
 	keys := make([]string, 40)
@@ -143,7 +92,7 @@ func (w *workload) compareAccess(etcdEndpoint, kvctlEndpoint string, total *coun
 		}
 		want, err1 := w.describeAccess(etcdEndpoint, user, keys)
 		got, err2 := w.describeAccess(kvctlEndpoint, user, keys)
-		if err := errors.Join(err1, err2, equalLines(want, got)); err != nil {
+		if err := errors.Join(err1, err2, state.Equal(want, got)); err != nil {
 			return fmt.Errorf("user %q: %w", user, err)
 		}
 		if user != "" {

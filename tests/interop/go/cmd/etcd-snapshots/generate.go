@@ -8,6 +8,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"kvctl/interop/internal/cluster"
+	"kvctl/interop/internal/state"
 	"kvctl/interop/internal/suite"
 )
 
@@ -50,7 +51,7 @@ func generateSnapshot(path string, size int64) error {
 				return err
 			}
 			if status.DbSize >= size {
-				return save(ctx, client, path)
+				return state.Save(ctx, client, path)
 			}
 		}
 	})

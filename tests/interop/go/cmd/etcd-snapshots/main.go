@@ -11,17 +11,15 @@ import (
 	"encoding/json"
 	"flag"
 	"fmt"
-	"io"
 	"os"
 	"os/exec"
 	"path/filepath"
 	"strings"
 	"time"
 
-	clientv3 "go.etcd.io/etcd/client/v3"
-
 	"kvctl/interop/internal/cluster"
 	"kvctl/interop/internal/process"
+	"kvctl/interop/internal/state"
 	"kvctl/interop/internal/suite"
 	"kvctl/interop/internal/summary"
 )
@@ -93,7 +91,7 @@ func migrate(r release, seed uint64, total *counts) error {
 		}
 		defer etcd.Close()
 		file := filepath.Join(c.Dir(), "snapshot.db")
-		if err := save(ctx, etcd, file); err != nil {
+		if err := state.Save(ctx, etcd, file); err != nil {
 			return err
 		}
 		if end == duringCompaction {
@@ -108,21 +106,6 @@ func migrate(r release, seed uint64, total *counts) error {
 		defer server.Kill()
 		return w.compare(c.Endpoints()[0], c.Host()+":2379", revision, total)
 	})
-}
-
-func save(ctx context.Context, client *clientv3.Client, path string) error {
-	response, err := client.SnapshotWithVersion(ctx)
-	if err != nil {
-		return err
-	}
-	defer response.Snapshot.Close()
-	file, err := os.Create(path)
-	if err != nil {
-		return err
-	}
-	defer file.Close()
-	_, err = io.Copy(file, response.Snapshot)
-	return err
 }
 
 // checkUnfinishedCompaction relies on the workload having compacted only once.

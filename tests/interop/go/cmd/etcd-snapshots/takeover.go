@@ -4,22 +4,21 @@ package main
 
 import (
 	"context"
-	"crypto/sha256"
 	"errors"
 	"flag"
 	"fmt"
 	"os/exec"
 	"path/filepath"
-	"slices"
 	"strings"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
-	"go.etcd.io/etcd/api/v3/mvccpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"kvctl/interop/internal/cluster"
+	"kvctl/interop/internal/prepare"
 	"kvctl/interop/internal/process"
+	"kvctl/interop/internal/state"
 	"kvctl/interop/internal/suite"
 	"kvctl/interop/internal/summary"
 )
@@ -43,6 +42,7 @@ func runTakeovers() error {
 			t := takeover{workload: newWorkload(context.Background(), seed, withHistory), total: &total}
 			// Every release restores the backups that follow a takeover of every other.
 			t.from, t.to = program, programs[seed%uint64(len(programs))]
+			t.seed = seed
 			t.isCurrent = strings.HasPrefix(version, "3.7.")
 			options := cluster.Options{System: cluster.Etcd, Members: 1, Binary: program}
 			options.EtcdFlags = []string{"--snapshot-count=1000000"}
@@ -63,6 +63,7 @@ func runTakeovers() error {
 
 type takeover struct {
 	*workload
+	seed uint64
 	// from and to are programs of etcd.
 	from, to string
 	// isCurrent means that from checks all permissions, so that none of its results is ambiguous.
@@ -84,8 +85,10 @@ func (t *takeover) run(c *cluster.Cluster) (err error) {
 	}
 	defer root.Close()
 	// etcd commits its database often, so an earlier copy of it leaves much more to replay.
-	earlier := filepath.Join(c.Dir(), "earlier.db")
-	if err := errors.Join(save(t.ctx, root, earlier), t.runWithFailures(endpoint, root)); err != nil {
+	earlier, plan := filepath.Join(c.Dir(), "earlier.db"), prepare.PlanFor(t.seed, c)
+	err = errors.Join(state.Save(t.ctx, root, earlier), plan.Reach(prepare.Early),
+		t.runWithFailures(endpoint, root), plan.Reach(prepare.Late))
+	if err != nil {
 		return err
 	}
 	killed, err := t.describe(endpoint)
@@ -99,7 +102,8 @@ func (t *takeover) run(c *cluster.Cluster) (err error) {
 		if t.random.IntN(4) == 0 {
 			continue
 		}
-		if err := execute("sh", "-c", `head -c -32 "$0" >"$1"`, earlier, c.DataDir(i)+"/member/snap/db"); err != nil {
+		database := c.DataDir(i) + "/member/snap/db"
+		if err := process.Run("sh", "-c", `head -c -32 "$0" >"$1"`, earlier, database); err != nil {
 			return err
 		}
 	}
@@ -111,7 +115,7 @@ func (t *takeover) run(c *cluster.Cluster) (err error) {
 	if err != nil {
 		return fmt.Errorf("after the takeover: %w", err)
 	}
-	if err := equalLines(killed, t.continued); err != nil {
+	if err := state.Equal(killed, t.continued); err != nil {
 		return fmt.Errorf("compared with the state before the kill: %w", err)
 	}
 	if err := t.returnToEtcd(c); err != nil {
@@ -122,7 +126,8 @@ func (t *takeover) run(c *cluster.Cluster) (err error) {
 
 func (t *takeover) takeOverMember(c *cluster.Cluster) (err error) {
 	data := c.DataDir(0)
-	if err := errors.Join(execute("cp", "-a", data, data+".copy"), c.TakeOver(0), c.WaitHealthy()); err != nil {
+	err = errors.Join(process.Run("cp", "-a", data, data+".copy"), c.TakeOver(0), c.WaitHealthy())
+	if err != nil {
 		return err
 	}
 	if t.continued, err = t.describe(c.Endpoints()[0]); err != nil {
@@ -135,14 +140,15 @@ func (t *takeover) takeOverMember(c *cluster.Cluster) (err error) {
 // run one after the other.
 func (t *takeover) takeOverCluster(c *cluster.Cluster) error {
 	for i := range c.Size() {
-		if err := errors.Join(execute("cp", "-a", c.DataDir(i), c.DataDir(i)+".killed"), c.Restart(i)); err != nil {
+		err := process.Run("cp", "-a", c.DataDir(i), c.DataDir(i)+".killed")
+		if err = errors.Join(err, c.Restart(i)); err != nil {
 			return err
 		}
 	}
 	want, err := t.describe(c.Endpoints()[0])
 	for i := range c.Size() {
 		c.Kill(i)
-		err = errors.Join(err, execute("sh", "-c", `rm -r "$0" && mv "$0.killed" "$0"`, c.DataDir(i)))
+		err = errors.Join(err, process.Run("sh", "-c", `rm -r "$0" && mv "$0.killed" "$0"`, c.DataDir(i)))
 	}
 	for _, i := range t.random.Perm(c.Size()) {
 		err = errors.Join(err, c.TakeOver(i))
@@ -152,16 +158,9 @@ func (t *takeover) takeOverCluster(c *cluster.Cluster) error {
 	}
 	for _, endpoint := range c.Endpoints() {
 		t.continued, err = t.describe(endpoint)
-		if err = errors.Join(err, equalLines(want, t.continued)); err != nil {
+		if err = errors.Join(err, state.Equal(want, t.continued)); err != nil {
 			return err
 		}
-	}
-	return nil
-}
-
-func execute(program string, arguments ...string) error {
-	if output, err := exec.Command(program, arguments...).CombinedOutput(); err != nil {
-		return fmt.Errorf("%s %v: %w\n%.2000s", program, arguments, err, output)
 	}
 	return nil
 }
@@ -256,9 +255,9 @@ func (t *takeover) returnToEtcd(c *cluster.Cluster) (err error) {
 		}
 	}
 	file, data, peer := filepath.Join(c.Dir(), "kvctl.db"), c.DataDir(0)+".restored", "http://"+c.Host()+":2380"
-	err = errors.Join(save(t.ctx, t.client, file), execute(*bbolt, "check", file),
-		execute(*etcdutl, "snapshot", "status", file),
-		execute(*etcdutl, "snapshot", "restore", file, "--data-dir", data,
+	err = errors.Join(state.Save(t.ctx, t.client, file), process.Run(*bbolt, "check", file),
+		process.Run(*etcdutl, "snapshot", "status", file),
+		process.Run(*etcdutl, "snapshot", "restore", file, "--data-dir", data,
 			"--initial-cluster", "default="+peer, "--initial-advertise-peer-urls", peer))
 	if err != nil {
 		return err
@@ -278,7 +277,7 @@ func (t *takeover) compareWith(c *cluster.Cluster, program, data string) error {
 	defer server.Kill()
 	want, err1 := t.describe(endpoint)
 	got, err2 := t.describe(c.Endpoints()[0])
-	if err := errors.Join(err1, err2, equalLines(want, got)); err != nil {
+	if err := errors.Join(err1, err2, state.Equal(want, got)); err != nil {
 		return err
 	}
 	t.total.keys += len(want)
@@ -309,46 +308,5 @@ func (t *takeover) describe(endpoint string) ([]string, error) {
 		return nil, err
 	}
 	defer client.Close()
-	history, err1 := t.describeHistory(client)
-	leases, err2 := t.describeLeases(client)
-	auth, err3 := t.describeAuth(client)
-	return slices.Concat(history, leases, auth), errors.Join(err1, err2, err3)
-}
-
-func (t *takeover) describeHistory(client *clientv3.Client) (lines []string, err error) {
-	ctx, cancel := context.WithTimeout(t.ctx, time.Minute)
-	defer cancel()
-	current, err := client.Get(ctx, "", clientv3.WithPrefix())
-	if err != nil {
-		return nil, err
-	}
-	oldest := max(1, (<-client.Watch(ctx, "", clientv3.WithPrefix(), clientv3.WithRev(1))).CompactRevision)
-	first, err := client.Get(ctx, "", clientv3.WithPrefix(), clientv3.WithRev(oldest))
-	if err != nil {
-		return nil, err
-	}
-	for _, kv := range first.Kvs {
-		lines = append(lines, describeKey(kv))
-	}
-	// Releases of etcd differ in the events of the compacted revision itself.
-	events := client.Watch(ctx, "", clientv3.WithPrefix(), clientv3.WithRev(oldest+1), clientv3.WithPrevKV())
-	for seen := oldest; seen < current.Header.Revision; {
-		response, isOpen := <-events
-		if !isOpen || response.Err() != nil {
-			return nil, fmt.Errorf("the history ends at revision %d: %v", seen, response.Err())
-		}
-		for _, e := range response.Events {
-			lines = append(lines, fmt.Sprint(e.Type, " ", describeKey(e.Kv), " after ", describeKey(e.PrevKv)))
-			seen = e.Kv.ModRevision
-		}
-	}
-	for _, kv := range current.Kvs {
-		lines = append(lines, describeKey(kv))
-	}
-	return append(lines, fmt.Sprintf("revisions %d to %d", oldest, current.Header.Revision)), nil
-}
-
-func describeKey(kv *mvccpb.KeyValue) string {
-	return fmt.Sprintf("%.40q at %d, version %d since %d, lease %d, value %.4x", kv.GetKey(),
-		kv.GetModRevision(), kv.GetVersion(), kv.GetCreateRevision(), kv.GetLease(), sha256.Sum256(kv.GetValue()))
+	return state.Describe(t.ctx, client)
 }

@@ -26,6 +26,7 @@ var (
 
 	scenario = flag.String("scenario", "", "backup, or manifest or migration (see kubernetes/nodes.sh)")
 	ballast  = flag.Int("ballast-mb", 0, "megabytes of other keys for the migration")
+	seed     = flag.Uint64("seed", 1, "seed for -prepare; 0 prepares all members, and damages nothing")
 	kubelet  = flag.String("kubelet", "", "run the static Pods of the node with this directory")
 )
 

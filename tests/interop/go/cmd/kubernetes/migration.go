@@ -13,10 +13,12 @@ import (
 	"reflect"
 	"regexp"
 	"slices"
+	"strings"
 	"time"
 
 	"go.etcd.io/etcd/api/v3/mvccpb"
 
+	"kvctl/interop/internal/prepare"
 	"kvctl/interop/internal/summary"
 )
 
@@ -31,12 +33,17 @@ type migration struct {
 
 func migrationChecks(s *site) []siteCheck {
 	m := &migration{site: s}
+	plan := m.planPreparations()
 	checks := []siteCheck{
 		{"etcd runs on the first node", s.initFirstNode},
 		{"etcd grows to three members", s.grow},
 		{"Kubernetes runs on etcd", m.startKubernetes},
-		{"its objects are created", m.populate},
-		{"the check passes on every member", m.check},
+		{"its objects are created", func() error {
+			return errors.Join(plan.Reach(prepare.Early), m.populate())
+		}},
+		{"the check passes on every member", func() error {
+			return errors.Join(m.check(), plan.Reach(prepare.Late))
+		}},
 		{"the rollout loses no acknowledged write, and disturbs no client", m.rollOut},
 		{"watches from before continue", m.watchContinues},
 		{"every key and object is unchanged", m.expectPreserved},
@@ -60,8 +67,8 @@ func migrationChecks(s *site) []siteCheck {
 
 var initialCluster = fmt.Sprintf("cp1=%s,cp2=%s,cp3=%s", cp1.peerURL(), cp2.peerURL(), cp3.peerURL())
 
-// follow runs a command block of the manual on a node.
-func (m *migration) follow(n node, step string) error {
+// follow runs a command block of the manual on a node, with pairs of old and new text replaced.
+func (m *migration) follow(n node, step string, replacements ...string) error {
 	page, err := os.ReadFile(filepath.Join(os.Getenv("REPOSITORY"), "docs/operating/MIGRATION.md"))
 	if err != nil {
 		return err
@@ -71,7 +78,8 @@ func (m *migration) follow(n node, step string) error {
 		return fmt.Errorf("docs/operating/MIGRATION.md has no step %q", step)
 	}
 	return m.on(n, fmt.Sprintf("cd %s; data=/var/lib/etcd name=%s url=%s peers=%s\n%s",
-		m.dir, n.name, n.peerURL(), initialCluster, block[1]))
+		m.dir, n.name, n.peerURL(), initialCluster,
+		strings.NewReplacer(replacements...).Replace(string(block[1]))))
 }
 
 func onAll(action func(node) error) error {
@@ -85,6 +93,16 @@ func onAll(action func(node) error) error {
 
 func (m *migration) check() error {
 	return onAll(func(n node) error { return m.follow(n, "check") })
+}
+
+func (m *migration) planPreparations() *prepare.Plan {
+	var dataDirs []string
+	for _, n := range nodes {
+		dataDirs = append(dataDirs, m.path(n.name, "lib/etcd"))
+	}
+	return prepare.NewPlan(*seed, dataDirs, func(i int) error {
+		return m.follow(nodes[i], "check", "--check", "--prepare")
+	})
 }
 
 // waitForStore waits until a node runs this program, and is ready.

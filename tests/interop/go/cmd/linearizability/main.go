@@ -12,6 +12,7 @@ import (
 
 	"kvctl/interop/internal/cluster"
 	"kvctl/interop/internal/faults"
+	"kvctl/interop/internal/prepare"
 	"kvctl/interop/internal/suite"
 	"kvctl/interop/internal/summary"
 )
@@ -98,6 +99,12 @@ func record(c *cluster.Cluster, disturb func() error) (recorded history, term ui
 		return recorded, 0, err
 	}
 	recorded.operations = load.operations
+	if *prepare.Enabled {
+		// The other watches have received the earlier revisions from etcd, not from prepared files.
+		for i, client := range load.clients[:c.Size()] {
+			watchers = append(watchers, startWatcher(ctx, client, fmt.Sprint(endpoints[i], " afterwards")))
+		}
+	}
 	for _, w := range watchers {
 		events, err := w.wait(last)
 		if err != nil {

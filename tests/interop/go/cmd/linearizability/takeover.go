@@ -19,6 +19,7 @@ import (
 	"google.golang.org/grpc"
 
 	"kvctl/interop/internal/cluster"
+	"kvctl/interop/internal/prepare"
 	"kvctl/interop/internal/suite"
 	"kvctl/interop/internal/summary"
 )
@@ -47,7 +48,8 @@ func runTakeovers() error {
 			EtcdFlags: []string{"--snapshot-count=100", "--backend-batch-interval=1s"},
 		}
 		err := suite.WithCluster(options, func(c *cluster.Cluster) error {
-			recorded, _, err := record(c, func() error { return r.run(c, options.Binary) })
+			plan := prepare.PlanFor(round, c)
+			recorded, _, err := record(c, func() error { return r.run(c, options.Binary, plan) })
 			if err != nil {
 				return err
 			}
@@ -73,13 +75,20 @@ func (r *rollout) sleep(longest time.Duration) {
 	time.Sleep(time.Duration(r.random.Int64N(int64(longest))))
 }
 
-func (r *rollout) run(c *cluster.Cluster, etcd string) error {
+func (r *rollout) run(c *cluster.Cluster, etcd string, plan *prepare.Plan) error {
 	before, err := describeMembers(c, 0)
 	if err != nil {
 		return err
 	}
 	order := r.random.Perm(c.Size())
-	r.sleep(2 * time.Second)
+	r.sleep(time.Second)
+	if err := plan.Reach(prepare.Early); err != nil {
+		return err
+	}
+	r.sleep(time.Second)
+	if err := plan.Reach(prepare.Late); err != nil {
+		return err
+	}
 	if r.random.IntN(4) == 0 {
 		// Until a majority runs kvctl, a member is healthy by its relay, and can return to etcd.
 		r.returns++

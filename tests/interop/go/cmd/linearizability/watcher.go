@@ -34,7 +34,7 @@ func startWatcher(ctx context.Context, client *clientv3.Client, name string) *wa
 		for response := range responses {
 			w.mutex.Lock()
 			for _, e := range response.Events {
-				received := event{e.Kv.ModRevision, string(e.Kv.Key), string(e.Kv.Value)}
+				received := event{e.Kv.ModRevision, string(e.Kv.Key), unpad(e.Kv.Value)}
 				w.events = append(w.events, received)
 			}
 			if err := response.Err(); err != nil {

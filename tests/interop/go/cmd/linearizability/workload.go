@@ -140,7 +140,7 @@ func execute(
 		op.observed = registerOf(response.Kvs...)
 		return response.Header, nil
 	case put:
-		response, err := client.Put(ctx, op.key, op.value, clientv3.WithPrevKV())
+		response, err := client.Put(ctx, op.key, pad(op.value), clientv3.WithPrevKV())
 		if err != nil {
 			return nil, err
 		}
@@ -156,7 +156,7 @@ func execute(
 	default:
 		response, err := client.Txn(ctx).
 			If(clientv3.Compare(clientv3.ModRevision(op.key), "=", op.expected)).
-			Then(clientv3.OpGet(op.key), clientv3.OpPut(op.key, op.value)).
+			Then(clientv3.OpGet(op.key), clientv3.OpPut(op.key, pad(op.value))).
 			Else(clientv3.OpGet(op.key)).
 			Commit()
 		if err != nil {
@@ -172,5 +172,5 @@ func registerOf(pairs ...*mvccpb.KeyValue) register {
 	if len(pairs) == 0 {
 		return register{}
 	}
-	return register{string(pairs[0].GetValue()), pairs[0].GetModRevision()}
+	return register{unpad(pairs[0].GetValue()), pairs[0].GetModRevision()}
 }

@@ -54,7 +54,12 @@ func Start(options Options) (*Cluster, error) {
 		return nil, err
 	}
 	c := &Cluster{options: options}
-	network, err := c.reserveNetwork()
+	var network string
+	if options.Localhost {
+		network, c.reservation, err = reserve(func() string { return "127.0.0." })
+	} else {
+		network, c.reservation, err = ReserveNetwork()
+	}
 	if err != nil {
 		return nil, err
 	}
@@ -69,18 +74,22 @@ func Start(options Options) (*Cluster, error) {
 	return c, nil
 }
 
-// reserveNetwork returns "127.x.y.". A listener marks the network as taken for other processes.
-func (c *Cluster) reserveNetwork() (network string, err error) {
+// ReserveNetwork returns "127.x.y.", and a listener that marks the network as taken for other
+// processes.
+func ReserveNetwork() (network string, reservation net.Listener, err error) {
+	return reserve(func() string {
+		return fmt.Sprintf("127.%d.%d.", 128+rand.IntN(127), rand.IntN(256))
+	})
+}
+
+func reserve(choose func() string) (network string, reservation net.Listener, err error) {
 	for range 100 {
-		network = fmt.Sprintf("127.%d.%d.", 128+rand.IntN(127), rand.IntN(256))
-		if c.options.Localhost {
-			network = "127.0.0."
-		}
-		if c.reservation, err = net.Listen("tcp", network+"254:2378"); err == nil {
-			return network, nil
+		network = choose()
+		if reservation, err = net.Listen("tcp", network+"254:2378"); err == nil {
+			return network, reservation, nil
 		}
 	}
-	return "", fmt.Errorf("no free loopback network: %w", err)
+	return "", nil, fmt.Errorf("no free loopback network: %w", err)
 }
 
 func (c *Cluster) bootstrap(network string) (err error) {
@@ -151,6 +160,9 @@ func (c *Cluster) LogFile(i int) string { return filepath.Join(c.dir, c.members[
 
 // DataDir returns the data directory of member i.
 func (c *Cluster) DataDir(i int) string { return filepath.Join(c.dir, c.members[i].name) }
+
+// Flags returns the arguments of member i.
+func (c *Cluster) Flags(i int) []string { return c.arguments(c.members[i]) }
 
 // Host returns an address in the cluster's network for the caller's own servers.
 func (c *Cluster) Host() string { return c.reservation.Addr().(*net.TCPAddr).IP.String() }

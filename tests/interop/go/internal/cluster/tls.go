@@ -136,6 +136,15 @@ func (c *Cluster) addKvctlTLS(tables map[string][]string) {
 
 // generate is the default Issuer. The common name of its client certificate is root.
 func generate(dir string, hosts map[string]string) (Certificates, error) {
+	lists := map[string][]string{}
+	for name, host := range hosts {
+		lists[name] = []string{host}
+	}
+	return Generate(dir, lists)
+}
+
+// Generate is like the default Issuer, but each certificate is valid for several IP addresses.
+func Generate(dir string, hosts map[string][]string) (Certificates, error) {
 	paths := KeyPair{filepath.Join(dir, "{id}.crt"), filepath.Join(dir, "{id}.key")}
 	ca, err := issue(paths, "ca", nil, &x509.Certificate{
 		IsCA: true, KeyUsage: x509.KeyUsageCertSign,
@@ -143,10 +152,14 @@ func generate(dir string, hosts map[string]string) (Certificates, error) {
 	if err != nil {
 		return Certificates{}, err
 	}
-	for name, host := range hosts {
+	for name, list := range hosts {
+		var addresses []net.IP
+		for _, host := range list {
+			addresses = append(addresses, net.ParseIP(host))
+		}
 		_, err := issue(paths, name, ca, &x509.Certificate{
 			// etcd checks a peer's source address, which is 127.0.0.1 on the loopback interface.
-			IPAddresses: []net.IP{net.ParseIP(host), net.IPv4(127, 0, 0, 1)},
+			IPAddresses: append(addresses, net.IPv4(127, 0, 0, 1)),
 			DNSNames:    []string{"localhost"},
 			ExtKeyUsage: []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth, x509.ExtKeyUsageClientAuth},
 		})

@@ -50,6 +50,14 @@ func StartLogged(command *exec.Cmd, path string) (*Process, error) {
 	return Start(command)
 }
 
+// Run runs a program to its end. If it fails, the error contains its output.
+func Run(program string, arguments ...string) error {
+	if output, err := exec.Command(program, arguments...).CombinedOutput(); err != nil {
+		return fmt.Errorf("%s %v: %w\n%.2000s", program, arguments, err, output)
+	}
+	return nil
+}
+
 // Pid returns the process id.
 func (p *Process) Pid() int { return p.command.Process.Pid }
 
