@@ -6,6 +6,7 @@ import (
 	"context"
 	"math/rand/v2"
 	"slices"
+	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
@@ -177,23 +178,23 @@ func (s *site) upgrade() error {
 			return err
 		}
 	}
-	// etcd raises the cluster's version only if every member responds.
-	if len(s.started()) < len(s.members) {
-		if err := s.join(s.learner()); err != nil {
-			return err
-		}
-	}
 	return s.awaitClusterVersion()
 }
 
-// awaitClusterVersion waits until a member of this release can join, and the next one can start.
+// awaitClusterVersion gives etcd time to raise the cluster's version, which the next upgrade needs.
+// etcd never does so while a member, or an outdated record of one, does not respond. Such a cluster
+// works, so its life continues.
 func (s *site) awaitClusterVersion() error {
+	ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
+	defer cancel()
+	version := `"etcdcluster":"` + s.release().minor()
 	for _, m := range s.started() {
-		err := s.retry(m, "report the cluster's version", func(ctx context.Context) error {
-			return s.expectVersion(ctx, s.clientURLs(m)[0], `"etcdcluster":"`+s.release().minor())
-		})
-		if err != nil {
-			return err
+		for s.expectVersion(ctx, s.clientURLs(m)[0], version) != nil {
+			if ctx.Err() != nil {
+				s.tell("the cluster's version stays below %s", s.release().minor())
+				return s.checkProcesses()
+			}
+			time.Sleep(50 * time.Millisecond)
 		}
 	}
 	return nil

@@ -49,7 +49,7 @@ const (
 	freshRestore feature = "fresh-restore"
 	// killed stops the members with SIGKILL for their replacement.
 	killed feature = "killed"
-	// tornLog leaves an incomplete write at the end of some logs.
+	// tornLog leaves an incomplete write or garbage at the end of some logs.
 	tornLog feature = "torn-log"
 )
 

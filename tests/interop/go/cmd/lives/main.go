@@ -24,7 +24,7 @@ import (
 )
 
 // drawsMax limits how many lives a seed draws until etcd survives one.
-const drawsMax = 3
+const drawsMax = 8
 
 var (
 	firstSeed    = flag.Uint64("seed", 1, "the first seed")

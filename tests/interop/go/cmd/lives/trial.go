@@ -131,7 +131,8 @@ func (s *site) judge(r *result) {
 		if r.discarded = s.saveDirectories(); r.discarded != nil {
 			return
 		}
-		if r.discarded = s.continueWith(nil, &want); r.discarded != nil {
+		if err := s.continueWith(nil, &want); err != nil {
+			r.discarded = fmt.Errorf("with etcd in place of kvctl: %w", err)
 			return
 		}
 		kill(s.members...)

@@ -11,7 +11,7 @@ import (
 )
 
 // tearLog simulates a write of several sectors of which only the first or the last has reached
-// the disk. The member must be stopped.
+// the disk, or a block that still has its earlier contents. The member must be stopped.
 func (s *site) tearLog(m *member) error {
 	const sector, recordSize = 512, 2048
 	files, err := filepath.Glob(filepath.Join(s.walDir(m), "*.wal"))
@@ -28,12 +28,16 @@ func (s *site) tearLog(m *member) error {
 	for range recordSize {
 		write = append(write, byte(1+s.random.IntN(255)))
 	}
-	if s.random.IntN(2) == 0 {
+	switch s.random.IntN(3) {
+	case 0:
 		s.tell("the log of %s ends with the first sector of a record", m.name)
 		clear(write[sector-end%sector:])
-	} else {
+	case 1:
 		s.tell("the log of %s ends with zeros and the last sector of a record", m.name)
 		clear(write[:int64(len(write))-(end+int64(len(write))-1)%sector-1])
+	default:
+		s.tell("the log of %s ends with garbage", m.name)
+		write = write[8 : 8+1+s.random.IntN(sector)]
 	}
 	return second(file.WriteAt(write, end))
 }
