@@ -27,7 +27,7 @@ fn framed(mut data: &[u8]) -> Vec<Vec<u8>> {
 fn read(segments: &[Vec<u8>], applied: u64) -> Result<wal::Log, wal::Error> {
     let mut reader = wal::Reader::new(applied);
     for (number, segment) in segments.iter().enumerate() {
-        reader.read_segment(&segment[..], number + 1 == segments.len())?;
+        reader.read_segment(std::io::Cursor::new(&segment[..]), number + 1 == segments.len())?;
     }
     reader.finish()
 }

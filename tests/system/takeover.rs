@@ -1,6 +1,9 @@
 //! kvctl takes over the data directories of the `etcd` in `PATH`. The interop suites `takeover` and
 //! `round-trip` add load, crashes and other versions.
 
+mod old_clusters;
+mod values;
+
 use std::fs::{self, File};
 use std::io::{BufRead, BufReader, Write};
 use std::net::{SocketAddrV4, TcpListener};
@@ -44,6 +47,19 @@ pub(crate) fn trials() -> Vec<Trial> {
         trial("takeover::history_beyond_the_quota_causes_a_warning", etcd, long_history),
         trial("takeover::v2_keys_are_refused_until_they_are_deleted", no_v2_api, v2_keys),
         trial("takeover::different_restores_are_not_mixed", no_etcdctl.as_deref(), restores),
+        trial("takeover::a_stale_or_damaged_preparation_is_only_a_cache", etcd, values::prepared),
+        trial("takeover::members_send_only_the_values_that_others_lack", etcd, values::shared),
+        trial(
+            "takeover::an_alarm_and_an_absent_learner_are_no_obstacle",
+            etcd,
+            old_clusters::alarm,
+        ),
+        trial("takeover::a_plaintext_client_is_relayed_with_tls", etcd, old_clusters::relay),
+        trial(
+            "takeover::a_restore_keeps_no_peer_url",
+            no_etcdctl.as_deref(),
+            old_clusters::restored,
+        ),
     ]
 }
 

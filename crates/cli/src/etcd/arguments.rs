@@ -15,6 +15,8 @@ pub(super) enum Action {
     PrintConfig,
     Check,
     Unfence,
+    /// Write the value files of a takeover in advance.
+    Prepare,
     Version,
     Help,
 }
@@ -37,9 +39,11 @@ pub(super) fn parse(words: &[OsString]) -> Result<(Action, Settings), Failure> {
         match (name, attached.map(|text| Value::parse(Kind::Bool, text))) {
             ("h" | "help", _) => return Ok((Action::Help, settings)),
             ("version", None | Some(Ok(Value::Bool(true)))) => action = Action::Version,
-            ("print-config" | "check" | "unfence", None) if action == Action::Version => {}
+            ("print-config" | "check" | "prepare" | "unfence", None)
+                if action == Action::Version => {}
             ("print-config", None) => action = Action::PrintConfig,
             ("check", None) => action = Action::Check,
+            ("prepare", None) => action = Action::Prepare,
             ("unfence", None) => action = Action::Unfence,
             ("version", Some(Ok(_))) => {}
             _ => {

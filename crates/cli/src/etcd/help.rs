@@ -16,6 +16,8 @@ Until then, etcd can be started on it again. See MIGRATION.md in the manual.
 
   --check
       report whether etcd's data can be taken over, and exit; etcd may be running
+  --prepare
+      convert the large values while etcd is running, to shorten the takeover, and exit
   --unfence
       let etcd start again after a takeover that has not finished, and exit; first stop kvctl on
       all members, and then run this on each of them before you start any

@@ -76,6 +76,7 @@ pub(crate) fn run(words: &[OsString]) -> Result<(), Failure> {
         Action::Version => return print_text(&help::version()),
         Action::PrintConfig => print_config(flags),
         Action::Check => effective(flags).and_then(|settings| takeover::check(&settings)),
+        Action::Prepare => effective(flags).and_then(|settings| takeover::prepare(&settings)),
         Action::Unfence => effective(flags).and_then(|settings| takeover::unfence(&settings)),
         Action::Serve => start(flags),
     };

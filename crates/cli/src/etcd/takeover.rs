@@ -1,12 +1,16 @@
 //! Runs the [takeover](migration::takeover) of etcd's data with etcd's flags.
 
 use std::num::NonZeroU32;
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
+use indicatif::{ProgressBar, ProgressStyle};
 use kvstore::config::FullConfig;
 use kvstore::server::{StandaloneTls, check_certificates};
 use kvstore::store::Ttl;
+use migration::names::DEFAULT_NAME;
 use migration::takeover::{self, Error, Flags, Identity, Options, Progress, Takeover};
+use nix::unistd::{Uid, setgid, setuid};
 
 use super::cluster::data_directory;
 use super::directory::{Contents, Membership};
@@ -73,6 +77,27 @@ pub(super) fn check(settings: &Settings) -> Result<(), Failure> {
     lines.iter().try_for_each(|line| print_text(&format!("{line}\n"))).and(verdict)
 }
 
+/// `--prepare`.
+pub(super) fn prepare(settings: &Settings) -> Result<(), Failure> {
+    let options = options(settings)?;
+    // The server runs as etcd's user, and must own the files.
+    let member = options.data.join("member");
+    if let Some(owner) = member.metadata().ok().filter(|_| Uid::effective().is_root()) {
+        let changed = setgid(owner.gid().into()).and_then(|()| setuid(owner.uid().into()));
+        changed.map_err(|error| Failure::file("become the owner of", &member, &error.into()))?;
+    }
+    let style = ProgressStyle::with_template("preparing {wide_bar} {bytes} of {total_bytes}");
+    let bar = ProgressBar::no_length().with_style(style.unwrap_or(ProgressStyle::default_bar()));
+    let prepared = takeover::prepare(&options, |bytes, total| {
+        if bar.length().is_none() {
+            bar.set_length(total);
+        }
+        bar.set_position(bytes);
+    });
+    bar.finish_and_clear();
+    print_text(&(prepared? + "\n"))
+}
+
 /// `--unfence`.
 pub(super) fn unfence(settings: &Settings) -> Result<(), Failure> {
     let options = options(settings)?;
@@ -82,6 +107,7 @@ pub(super) fn unfence(settings: &Settings) -> Result<(), Failure> {
 fn options(settings: &Settings) -> Result<Options, Failure> {
     let peers = PeerListeners::new(settings)?;
     Ok(Options {
+        name: settings.text("name").unwrap_or(DEFAULT_NAME).to_owned(),
         data: data_directory(settings),
         wal_dir: settings.text("wal-dir").map(PathBuf::from),
         forces_new_cluster: settings.is_set("force-new-cluster"),

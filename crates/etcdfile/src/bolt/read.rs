@@ -279,19 +279,34 @@ impl<'a> Database<'a> {
         after: &[u8],
         mut visit: impl FnMut(BucketEntry<'_>) -> Result<(), Error>,
     ) -> Result<(), Error> {
-        let root = match u64_at(&self.source.bytes_at(bucket.offset, BUCKET_BYTES)?, 0) {
-            0 => {
-                let (offset, bytes) = (bucket.offset + BUCKET_BYTES, bucket.bytes - BUCKET_BYTES);
-                let buffer = self.source.bytes_at(offset, bytes.min(BUFFERED_BYTES_MAX))?;
-                Page { offset, bytes, buffer, is_inline: true }
-            }
-            id => self.read_page(id, bucket.offset)?,
-        };
+        let root = self.read_root(&bucket)?;
         self.walk(&root, after, &mut |entry| match entry.is_bucket {
             true => corrupt(entry.offset, "unexpected nested bucket"),
             false if entry.key <= after => Ok(()),
             false => visit(entry),
         })
+    }
+
+    /// The highest key of a bucket, which is empty if there is none. It reads only one leaf.
+    pub fn last_key(&self, bucket: &Bucket) -> Result<Vec<u8>, Error> {
+        let mut database = Database { visited: vec![0; self.visited.len()], ..*self };
+        let (root, mut last) = (database.read_root(bucket)?, Vec::new());
+        database.walk(&root, &[u8::MAX; KEY_BYTES_MAX as usize], &mut |entry| {
+            entry.key.clone_into(&mut last);
+            Ok(())
+        })?;
+        Ok(last)
+    }
+
+    fn read_root(&mut self, bucket: &Bucket) -> Result<Page, Error> {
+        match u64_at(&self.source.bytes_at(bucket.offset, BUCKET_BYTES)?, 0) {
+            0 => {
+                let (offset, bytes) = (bucket.offset + BUCKET_BYTES, bucket.bytes - BUCKET_BYTES);
+                let buffer = self.source.bytes_at(offset, bytes.min(BUFFERED_BYTES_MAX))?;
+                Ok(Page { offset, bytes, buffer, is_inline: true })
+            }
+            id => self.read_page(id, bucket.offset),
+        }
     }
 
     fn walk(

@@ -12,10 +12,11 @@
 #[cfg(test)]
 mod tests;
 
-use std::io::{self, Read};
+use std::io::{self, Read, Seek};
 
 use bytes::Bytes;
 use prost::Message;
+use prost::encoding::{DecodeContext, WireType, decode_key, decode_varint};
 
 const METADATA: i64 = 1;
 const ENTRY: i64 = 2;
@@ -30,6 +31,8 @@ const FRAME_BYTES: u64 = 8;
 const SECTOR_BYTES: u64 = 512;
 /// etcd recommends at most 10 MiB for a request.
 const RECORD_BYTES_MAX: u64 = 256 << 20;
+/// A smaller record is read faster than it is skipped.
+const SKIPPED_BYTES_MIN: u64 = 16 << 10;
 /// No log reaches this index or term, and counting on from one could overflow.
 const COUNTER_MAX: u64 = 1 << 62;
 
@@ -47,6 +50,7 @@ pub enum Error {
     Incomplete(String),
 }
 
+/// The contents of a frame.
 #[derive(Message)]
 pub struct Record {
     #[prost(int64, tag = "1")]
@@ -79,6 +83,7 @@ pub struct EtcdEntry {
     pub data: Bytes,
 }
 
+/// Raft's durable state.
 #[derive(Clone, Copy, Message)]
 pub struct HardState {
     #[prost(uint64, tag = "1")]
@@ -118,6 +123,8 @@ pub struct Log {
     /// All entries after it. Requests that the database has applied have no data, unless the
     /// reader was told to [keep](Reader::keeping) it.
     pub entries: Vec<EtcdEntry>,
+    /// The changes of the members up to the snapshot, as far as the log still has them.
+    pub earlier_changes: Vec<EtcdEntry>,
 }
 
 impl Log {
@@ -163,9 +170,13 @@ impl Reader {
         Reader { keeps: Some(keeps), ..self }
     }
 
-    /// Reads the next segment. The last one may end with a torn write, which etcd has not synced
-    /// and so has not acknowledged.
-    pub fn read_segment(&mut self, mut input: impl Read, is_last: bool) -> Result<(), Error> {
+    /// Reads the next segment. The last one may end with a torn write or with garbage, which etcd
+    /// has not synced and so has not acknowledged.
+    pub fn read_segment(
+        &mut self,
+        mut input: impl Read + Seek,
+        is_last: bool,
+    ) -> Result<(), Error> {
         let mut offset = 0;
         loop {
             let corrupt = move |what| Error::Corrupt { offset, what };
@@ -175,16 +186,23 @@ impl Reader {
                 Err(partial) if partial.is_empty() => return Ok(()),
                 Err(_) => return torn("truncated frame"),
             };
-            let (bytes, padding) = (frame << 8 >> 8, (frame >> 63) * (frame >> 56 & 7));
+            let (bytes, padding) = sizes(frame);
             if frame == 0 {
                 return Ok(());
             }
             if bytes > RECORD_BYTES_MAX || !(bytes + padding).is_multiple_of(FRAME_BYTES) {
-                return Err(corrupt("invalid size of a record"));
+                let rest = read_at_most(&mut input, RECORD_BYTES_MAX)?.into();
+                let what = "invalid size of a record";
+                return if self.has_records(&rest) { Err(corrupt(what)) } else { torn(what) };
+            }
+            if bytes >= SKIPPED_BYTES_MIN && self.skip_applied(&mut input, bytes + padding)? {
+                offset += FRAME_BYTES + bytes + padding;
+                continue;
             }
             let padded = Bytes::from(read_at_most(&mut input, bytes + padding)?);
             if (padded.len() as u64) < bytes + padding {
-                return torn("truncated record");
+                let what = "truncated record";
+                return if self.has_records(&padded) { Err(corrupt(what)) } else { torn(what) };
             }
             match self.verify(padded.slice(..bytes as usize)) {
                 Some(record) => self.add(record).map_err(corrupt)?,
@@ -195,6 +213,52 @@ impl Reader {
             }
             offset += FRAME_BYTES + bytes + padding;
         }
+    }
+
+    /// Skips a record of this size, if it is a put or a transaction that the database has applied.
+    /// With large values, such records can be as large as the whole database.
+    fn skip_applied(&mut self, input: &mut (impl Read + Seek), bytes: u64) -> io::Result<bool> {
+        const PUT: u32 = 4;
+        const TXN: u32 = 6;
+        let head = read_at_most(input, 128)?;
+        let mut unread = head.as_slice();
+        let mut next = || leading_numbers(&mut unread);
+        let skipped = match (next(), next(), next()) {
+            (Some(([2, checksum, _], 3)), Some(([0, term, index], 4)), Some((_, PUT | TXN)))
+                if index <= self.applied && term <= COUNTER_MAX && self.checksum.is_some() =>
+            {
+                (self.checksum, self.records) = (Some(checksum as u32), self.records + 1);
+                self.add_entry(EtcdEntry { kind: NORMAL, term, index, data: Bytes::new() });
+                bytes
+            }
+            _ => 0,
+        };
+        input.seek_relative(skipped.cast_signed() - head.len() as i64).map(|()| skipped > 0)
+    }
+
+    /// Whether the bytes after an invalid frame continue the log. They are then no garbage, and
+    /// may have acknowledged entries.
+    fn has_records(&self, rest: &Bytes) -> bool {
+        let follows = |checksum: u32, record: &Record| {
+            !record.data.is_empty()
+                && crc32c::crc32c_append(checksum, &record.data) == record.checksum
+        };
+        // The first record has lost its frame, but its fields declare their sizes.
+        let (mut first, mut fields) = (Record::default(), rest.clone());
+        let is_first_intact = (0..3).all(|_| {
+            let field = decode_key(&mut fields).and_then(|(tag, wire_type)| {
+                first.merge_field(tag, wire_type, &mut fields, DecodeContext::default())
+            });
+            field.is_ok()
+        }) && self.checksum.is_some_and(|checksum| follows(checksum, &first));
+        // Small records, such as hard states, are frequent, and bound the time of the search.
+        is_first_intact
+            || (0..rest.len()).step_by(FRAME_BYTES as usize).any(|at| {
+                let Some((record, next)) = record_at(rest, at) else { return false };
+                record_at(rest, next).is_some_and(|(second, end)| {
+                    end - next <= SECTOR_BYTES as usize && follows(record.checksum, &second)
+                })
+            })
     }
 
     fn verify(&mut self, encoded: Bytes) -> Option<Record> {
@@ -267,6 +331,9 @@ impl Reader {
         // A received snapshot replaces a log that conflicts with it, also beyond its index.
         let conflicts =
             entries.iter().any(|(_, it)| it.index == snapshot.index && it.term != snapshot.term);
+        let earlier =
+            entries.iter().filter(|(_, it)| it.kind != NORMAL && it.index <= snapshot.index);
+        let earlier_changes = earlier.map(|(_, entry)| entry.clone()).collect();
         entries
             .retain(|(number, it)| it.index > snapshot.index && (!conflicts || *number > written));
         let entries = Vec::from_iter(entries.into_iter().map(|(_, entry)| entry));
@@ -274,7 +341,7 @@ impl Reader {
             let (from, to) = (snapshot.index + 1, first.index - 1);
             return Err(incomplete(&format!("the entries {from} to {to} are missing")));
         }
-        let log = Log { metadata, state, snapshot, entries };
+        let log = Log { metadata, state, snapshot, entries, earlier_changes };
         match log.end() {
             (_, last) if last < state.commit => Err(incomplete(&format!(
                 "it ends at entry {last}, but entry {} is committed",
@@ -283,6 +350,36 @@ impl Reader {
             _ => Ok(log),
         }
     }
+}
+
+/// Reads the fields 1 to 3 of a message as numbers, up to the contents of its first other field.
+/// Also returns the tag of that field.
+fn leading_numbers(message: &mut &[u8]) -> Option<([u64; 3], u32)> {
+    let mut numbers = [0; 3];
+    loop {
+        let ((tag, wire_type), number) = (decode_key(message).ok()?, decode_varint(message).ok()?);
+        match wire_type {
+            WireType::Varint => *numbers.get_mut(tag as usize - 1)? = number,
+            WireType::LengthDelimited => return Some((numbers, tag)),
+            _ => return None,
+        }
+    }
+}
+
+/// The size and the padding of the record after a frame.
+fn sizes(frame: u64) -> (u64, u64) {
+    (frame << 8 >> 8, (frame >> 63) * (frame >> 56 & 7))
+}
+
+/// The unverified record whose frame is at this offset, and the offset of the next frame.
+fn record_at(segment: &Bytes, at: usize) -> Option<(Record, usize)> {
+    let (frame, rest) = segment.get(at..)?.split_first_chunk()?;
+    let (bytes, padding) = sizes(u64::from_le_bytes(*frame));
+    // A record starts with its type. Without this check, a search could decode much garbage.
+    let encoded =
+        rest.get(..usize::try_from(bytes).ok()?).filter(|it| matches!(it, [8, _, 16, ..]))?;
+    let record = Record::decode(segment.slice_ref(encoded)).ok()?;
+    Some((record, at + (FRAME_BYTES + bytes + padding) as usize))
 }
 
 /// The buffer grows with the input, so a false size takes no memory.

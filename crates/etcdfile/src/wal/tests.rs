@@ -1,6 +1,8 @@
 //! The parser of etcd's log, on generated logs. `tests/system/takeover.rs` and the
 //! interop suite `takeover` use the directories of a real etcd.
 
+use std::io::Cursor;
+
 use proptest::collection::vec;
 use proptest::prelude::*;
 use prost::Message;
@@ -12,6 +14,7 @@ use super::{Error, EtcdEntry, HardState, Log, Metadata, Reader, Record, Snapshot
 struct Writer {
     segments: Vec<Vec<u8>>,
     checksum: u32,
+    applied: u64,
 }
 
 impl Writer {
@@ -53,9 +56,9 @@ impl Writer {
     }
 
     fn read(&self) -> Result<Log, Error> {
-        let mut reader = Reader::new(0);
+        let mut reader = Reader::new(self.applied);
         for (number, segment) in self.segments.iter().enumerate() {
-            reader.read_segment(&segment[..], number + 1 == self.segments.len())?;
+            reader.read_segment(Cursor::new(segment), number + 1 == self.segments.len())?;
         }
         reader.finish()
     }
@@ -148,4 +151,45 @@ fn a_missing_segment_is_an_error() {
     let (mut writer, _) = write(&[(0, 1, false), (0, 1, true), (0, 1, true)]);
     writer.segments.remove(1);
     assert_eq!(writer.read().unwrap_err().to_string(), "checksum mismatch at offset 0");
+}
+
+#[test]
+fn garbage_ends_the_log_unless_records_follow_it() {
+    let written = || {
+        let mut writer = Writer::new();
+        writer.entry(1, 1, 700);
+        let frame = writer.segments[0].len();
+        writer.entry(1, 2, 700);
+        (writer, frame)
+    };
+    for garbage in [&[0xff; 100][..], b"some text at the end", &[3, 0, 0, 0, 0, 0, 0, 0, 1]] {
+        let (mut writer, _) = written();
+        writer.segments[0].extend(garbage.iter().chain(&[0; 4096]));
+        assert_eq!(writer.read().unwrap().end(), (1, 2));
+    }
+    for byte in [2, 5] {
+        let (mut writer, frame) = written();
+        writer.segments[0][frame + byte] ^= 1;
+        assert!(writer.read().is_err(), "the last record has lost only its frame");
+    }
+    let (mut writer, frame) = written();
+    writer.entry(1, 3, 700);
+    writer.commit(3);
+    writer.segments[0][frame..][..512].fill(0xff);
+    assert!(writer.read().is_err());
+}
+
+#[test]
+fn a_large_put_is_read_only_if_the_database_lacks_it() {
+    let mut writer = Writer::new();
+    let put = [&[8, 1, 4 << 3 | 2, 0x80, 0x80, 2][..], &[7; 32 << 10]].concat();
+    for index in [1, 2] {
+        let entry = EtcdEntry { kind: 0, term: 1, index, data: put.clone().into() };
+        writer.record(2, entry.encode_to_vec());
+    }
+    writer.segments[0][1000] ^= 1;
+    assert!(writer.read().is_err());
+    writer.applied = 1;
+    let sizes = writer.read().unwrap().entries.into_iter().map(|entry| entry.data.len());
+    assert_eq!(Vec::from_iter(sizes), [0, put.len()]);
 }

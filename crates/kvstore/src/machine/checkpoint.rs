@@ -8,7 +8,7 @@ use raft::storage::{Attachment, Attachments, SnapshotError, SnapshotFile};
 
 use super::observed::Machine;
 use super::{BUFFER_BYTES, load, write_record};
-use crate::store::{SnapshotLoader, Store};
+use crate::store::{References, SnapshotLoader, Store};
 use crate::value_files::{RestoredFiles, ValueFiles};
 
 pub(super) fn prepare(image: &Store) -> Vec<Attachment> {
@@ -18,20 +18,32 @@ pub(super) fn prepare(image: &Store) -> Vec<Attachment> {
 }
 
 /// Without files it writes a self-contained snapshot.
-pub(super) fn write(image: Store, listed: &[Attachment], out: &mut dyn Write) -> io::Result<()> {
+pub(crate) fn write(image: Store, listed: &[Attachment], out: &mut dyn Write) -> io::Result<()> {
     if listed.is_empty() {
         return Store::write(image, out);
     }
     let files = image.value_files().and_then(|files| files.checkpoint_files(listed));
     let files =
         files.ok_or_else(|| io::Error::other("another checkpoint has changed the files"))?;
+    write_referring(&image, References::Files(&files), out)
+}
+
+pub(crate) fn write_referring(
+    image: &Store,
+    references: References<'_>,
+    out: &mut dyn Write,
+) -> io::Result<()> {
     let mut out = BufWriter::with_capacity(BUFFER_BYTES, out);
-    image.load_records(Some(&files), |record| write_record(&mut out, record), io::Error::from)?;
+    image.load_records(
+        Some(references),
+        |record| write_record(&mut out, record),
+        io::Error::from,
+    )?;
     out.flush()
 }
 
 /// The large values that the snapshot itself contains go to new files as it loads.
-pub(super) fn restore(
+pub(crate) fn restore(
     input: &mut dyn Read,
     attachments: &Attachments,
     listed: Vec<Attachment>,
@@ -99,7 +111,14 @@ pub(super) fn load_into_scratch(
     input: &mut dyn Read,
     scratch: &std::sync::Arc<ValueFiles>,
 ) -> io::Result<Store> {
-    let mut loader = SnapshotLoader::with_files(RestoredFiles::new(scratch.clone(), Vec::new()));
+    load_or_fail(input, RestoredFiles::new(scratch.clone(), Vec::new()))
+}
+
+/// Loads a store, and fails rather than keep large values in memory if the disk is full.
+#[cfg(feature = "server")]
+pub(crate) fn load_or_fail(input: &mut dyn Read, files: RestoredFiles) -> io::Result<Store> {
+    let scratch = files.values().clone();
+    let mut loader = SnapshotLoader::with_files(files);
     let mut flushed = Ok(());
     let loaded = super::each_record(input, |record| {
         loader.take(record).map_err(|error| error.to_string())?;

@@ -2,7 +2,7 @@
 //! behind its length.
 
 pub(crate) mod background;
-mod checkpoint;
+pub(crate) mod checkpoint;
 pub(crate) mod observed;
 #[cfg(feature = "server")]
 pub(crate) mod replay;

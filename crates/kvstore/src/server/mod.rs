@@ -111,6 +111,8 @@ pub use options::{HttpLaunch, Launch, MetricsLaunch, TurnRunner};
 #[doc(hidden)]
 pub use quorum_loss::prepare_forced_cluster;
 #[doc(hidden)]
+pub use quorum_loss::staging::{Pace, Staging};
+#[doc(hidden)]
 pub use quorum_loss::{
     FirstRevision, FirstRevisionError, NewClusterError, ReservedAddress, RestorePlan, Restored,
     Salvaged, check_restore_directory, long_revision_warning, prepare_recovery_at, restore,

@@ -1,6 +1,7 @@
 //! Builds a store from everything that etcd has on disk: first the versions in its database, then
 //! the requests in its log. No request is authorized here.
 
+use std::io;
 use std::sync::Arc;
 
 use super::auth::{AuthChange, AuthError};
@@ -11,10 +12,10 @@ use super::nested::NestedTxn;
 use super::tree::TreePath;
 use super::upload::REQUEST_BYTES_MAX;
 use super::{
-    Compaction, EntryRef, ImportedState, LeaseId, LeaseSeed, LoadError, MemberAttributes,
-    MemberKey, Mutation, Rejection, Revision, Store, Ttl, WriteError,
+    Alarm, Compaction, EntryRef, ImportedState, LeaseId, LeaseSeed, LoadError, MemberAttributes,
+    MemberKey, Mutation, Record, Rejection, Revision, Store, Ttl, WriteError,
 };
-use crate::value_files::ValueFiles;
+use crate::value_files::{ValueFiles, ValueImport};
 
 /// Why the result would differ from etcd's.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -36,11 +37,30 @@ impl From<LoadError> for ConversionError {
     }
 }
 
+impl From<io::Error> for ConversionError {
+    fn from(error: io::Error) -> ConversionError {
+        ConversionError::Scratch(format!("cannot write a value file: {error}"))
+    }
+}
+
+impl ValueImport {
+    /// Takes the value of a version, if it is large, without building a store.
+    ///
+    /// # Errors
+    /// A file cannot be written.
+    pub fn add_version(&mut self, version: EntryRef<'_>) -> io::Result<()> {
+        Record::imported(self, version, 0);
+        self.flush_if_due()
+    }
+}
+
 /// A store that is receiving the versions of its keys.
 #[derive(Debug)]
 pub struct HistoryImport {
     store: Store,
     compacted: Option<Revision>,
+    /// It takes the large values, if they are to stay in its files.
+    pub(crate) values: Option<ValueImport>,
 }
 
 /// A store that is replaying requests. One that fails in etcd has no effect here either.
@@ -59,7 +79,7 @@ impl HistoryImport {
     pub fn new(state: ImportedState, compacted: Option<Revision>) -> HistoryImport {
         let mut store = state.into_store();
         store.keyspace.end_history();
-        HistoryImport { store, compacted }
+        HistoryImport { store, compacted, values: None }
     }
 
     /// Keeps the large values in `files` instead of in memory.
@@ -82,7 +102,8 @@ impl HistoryImport {
         if state.mod_revision >= oldest {
             self.begin_history();
         }
-        let existed = self.store.keyspace.import(version);
+        let existed = self.store.keyspace.import(version, self.values.as_mut());
+        self.values.iter_mut().try_for_each(ValueImport::flush_if_due)?;
         self.store.keyspace.flush_imported()?;
         // Up to the compacted revision, earlier versions may be gone.
         let is_continuous = state.mod_revision <= oldest || existed == (state.version != 1);
@@ -98,6 +119,7 @@ impl HistoryImport {
     /// # Errors
     /// The value of such a key cannot be loaded.
     pub fn finish(mut self) -> Result<Conversion, ConversionError> {
+        assert!(self.values.is_none(), "all values must be in their files");
         self.begin_history();
         self.store.keyspace.finish_import()?;
         let empty_compaction = self.compacted.filter(|it| *it <= FIRST_REVISION);
@@ -166,6 +188,11 @@ impl Conversion {
     pub fn change_auth(&mut self, change: &AuthChange) -> Result<(), ConversionError> {
         change.validate().map_err(limit)?;
         self.apply_next(&Mutation::Auth(Box::new(change.clone())))
+    }
+
+    /// Raises an alarm. It has no effect on the replay.
+    pub fn raise_alarm(&mut self, alarm: Alarm) {
+        self.store.alarms.raise(alarm);
     }
 
     /// Sets what a member would publish about itself.

@@ -1,6 +1,10 @@
 //! The keys, in order, and what operations do to them. A clone costs nothing and stays as it was,
 //! so that a long scan reads one revision while writes go on.
 
+use std::sync::Arc;
+
+use bytes::Bytes;
+
 use super::command::Condition;
 use super::conversion::ConversionError;
 use super::counts::ChangeCounts;
@@ -14,9 +18,7 @@ use super::reply::{EntryRef, KeyState, Refusal, Revision};
 use super::result::{WriteError, WriteOutcome};
 use super::tree::{Records, Tree, TreePath};
 use super::value::LoadError;
-use crate::value_files::ValueFiles;
-use bytes::Bytes;
-use std::sync::Arc;
+use crate::value_files::{ValueFiles, ValueImport};
 
 /// All keys of a store.
 ///
@@ -309,7 +311,11 @@ impl Keyspace {
     /// Adds a version that another store has made, and returns whether its key existed. The
     /// revision stays, and the version's lease may be missing until
     /// [`finish_import`](Self::finish_import).
-    pub(super) fn import(&mut self, version: EntryRef<'_>) -> bool {
+    pub(super) fn import(
+        &mut self,
+        version: EntryRef<'_>,
+        values: Option<&mut ValueImport>,
+    ) -> bool {
         let replaced = self.records.remove(version.key);
         self.live_bytes -= replaced.as_ref().map_or(0, Record::live_bytes);
         self.stored_bytes -= replaced.as_ref().map_or(0, Record::stored_bytes);
@@ -319,7 +325,10 @@ impl Keyspace {
             self.leases_mut().move_key(version.key, from, to);
         }
         let change = self.history().map_or(0, History::next_change);
-        let record = Record::new_in(self.files.as_ref(), version, change);
+        let record = match values {
+            Some(values) => Record::imported(values, version, change),
+            None => Record::new_in(self.files.as_ref(), version, change),
+        };
         if !record.is_tombstone() {
             self.stored_bytes += record.stored_bytes();
             self.live_bytes += record.live_bytes();

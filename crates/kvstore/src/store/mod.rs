@@ -142,6 +142,8 @@ pub use select::{Selection, Selector, SortKey};
 #[doc(hidden)]
 pub use snapshot::ImportedState;
 #[cfg(feature = "service")]
+pub(crate) use snapshot::References;
+#[cfg(feature = "service")]
 pub use snapshot::{
     RECORD_BYTES_MAX, RestoreError, SnapshotCounter, SnapshotLoader, SnapshotSummary,
 };

@@ -9,7 +9,7 @@ use super::lease::LeaseId;
 use super::reply::{EntryRef, KeyState, Revision};
 use super::tree::LINE_BYTES;
 use super::value::LoadError;
-use crate::value_files::{StoredValue, ValueFiles};
+use crate::value_files::{Name, StoredValue, ValueFiles, ValueImport};
 
 /// The numbers that a piece begins with: create revision, mod revision, version, the layout, and
 /// the number of the change that wrote it. The layout has the length of the key in its low 32 bits,
@@ -42,6 +42,14 @@ pub struct LoadedRecord<'a>(Cow<'a, Record>);
 // The second form must not make the leaves of the tree larger.
 const _: () = assert!(size_of::<Record>() == size_of::<Arc<[u8]>>());
 
+/// The name of the value of `entry`, with this length and CRC-32, on every member.
+pub(super) fn catalog_name(entry: EntryRef<'_>, (length, checksum): (u32, u32)) -> Name {
+    let numbers = [entry.state.mod_revision.0, length.into(), checksum.into()];
+    let mut hasher = blake3::Hasher::new();
+    hasher.update(numbers.map(u64::to_le_bytes).as_flattened()).update(entry.key);
+    hasher.finalize().as_bytes().first_chunk().copied().unwrap_or_default()
+}
+
 impl Record {
     #[inline]
     pub(super) fn new(entry: EntryRef<'_>, change: u64) -> Record {
@@ -63,6 +71,15 @@ impl Record {
             }
             None => Record(Form::Inline(piece)),
         }
+    }
+
+    /// Like [`new_in`](Self::new_in), for a version that another store has made.
+    pub(super) fn imported(values: &mut ValueImport, entry: EntryRef<'_>, change: u64) -> Record {
+        if entry.value.len() as u64 <= values.files().options().inline_bytes_max {
+            return Record::new(entry, change);
+        }
+        let head = Record::head(EntryRef { value: &[], ..entry }, change);
+        Record::of_stored(values.add(head, entry.value, |content| catalog_name(entry, content)))
     }
 
     /// The head of a stored value for `entry`, whose own value must be empty.

@@ -1,30 +1,19 @@
 //! How a checkpoint refers to the values in its files.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::panic::{RefUnwindSafe, UnwindSafe};
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
 use raft::storage::{Attachment, AttachmentId};
-use serde::{Deserialize, Serialize};
 
+use super::catalog::{Catalog, Name, Reference};
 use super::file::ValueFile;
 use super::value::{Place, StoredValue};
 use super::{ValueFiles, locked};
 
 /// The largest record of a [`Reference`], with its kind and its length.
 pub(crate) const REFERENCE_BYTES_MAX: u64 = 30;
-
-/// A value in an attachment of a checkpoint. The order of the fields is part of the format.
-#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
-pub(crate) struct Reference {
-    /// The position of the file in the list of attachments.
-    file: u32,
-    offset: u32,
-    bytes: u32,
-    length: u32,
-    checksum: u32,
-}
 
 /// The files of a checkpoint that is being written.
 pub(crate) struct CheckpointFiles {
@@ -37,15 +26,22 @@ pub(crate) struct RestoredFiles {
     values: Arc<ValueFiles>,
     listed: Vec<Attachment>,
     opened: Vec<Arc<ValueFile>>,
-}
-
-impl Reference {
-    pub(crate) fn length(&self) -> u32 {
-        self.length
-    }
+    /// It has the files and the places, if the snapshot only names its values.
+    catalog: Option<Arc<Catalog>>,
 }
 
 impl ValueFiles {
+    /// The files that have these values.
+    pub(crate) fn files_of<'a>(
+        values: impl Iterator<Item = &'a Arc<StoredValue>>,
+    ) -> Vec<Attachment> {
+        let (mut ids, mut files) = (BTreeSet::new(), Vec::new());
+        for Place { file, .. } in values.filter_map(|value| value.place()) {
+            files.extend(ids.insert(file.id()).then(|| file.attachment().clone()));
+        }
+        files
+    }
+
     /// Returns `None` unless `listed` is what [`prepare_checkpoint`](Self::prepare_checkpoint) has
     /// last returned.
     pub(crate) fn checkpoint_files(&self, listed: &[Attachment]) -> Option<CheckpointFiles> {
@@ -73,7 +69,14 @@ impl CheckpointFiles {
 
 impl RestoredFiles {
     pub(crate) fn new(values: Arc<ValueFiles>, listed: Vec<Attachment>) -> RestoredFiles {
-        RestoredFiles { values, listed, opened: Vec::new() }
+        RestoredFiles { values, listed, opened: Vec::new(), catalog: None }
+    }
+
+    /// The files of an earlier import, for a snapshot that lists none.
+    pub(crate) fn of_catalog(values: Arc<ValueFiles>, catalog: Arc<Catalog>) -> RestoredFiles {
+        let mut files = RestoredFiles::new(values, catalog.listed.clone());
+        files.open(&catalog.header_sizes);
+        RestoredFiles { catalog: Some(catalog), ..files }
     }
 
     pub(crate) fn values(&self) -> &Arc<ValueFiles> {
@@ -81,11 +84,14 @@ impl RestoredFiles {
     }
 
     pub(crate) fn is_empty(&self) -> bool {
-        self.listed.is_empty()
+        self.listed.is_empty() && self.catalog.is_none()
     }
 
     /// Takes the [`header_sizes`](CheckpointFiles::header_sizes). False if they do not match.
     pub(crate) fn open(&mut self, header_sizes: &[u32]) -> bool {
+        if self.catalog.is_some() {
+            return header_sizes.is_empty();
+        }
         if header_sizes.len() != self.listed.len() || !self.opened.is_empty() {
             return false;
         }
@@ -99,20 +105,29 @@ impl RestoredFiles {
     }
 
     /// Returns `None` if the reference is outside the files, or its value exceeds `length_max`.
+    /// `name` gets the length and the CRC-32 of the value.
     pub(crate) fn resolve(
         &self,
         head: Box<[u8]>,
-        Reference { file, offset, bytes, length, checksum }: Reference,
+        mut reference: Reference,
         length_max: u32,
+        name: impl FnOnce((u32, u32)) -> Name,
     ) -> Option<Arc<StoredValue>> {
-        let file = Arc::clone(self.opened.get(file as usize)?);
-        let end = u64::from(offset) + u64::from(bytes);
-        if end > file.attachment().bytes() || bytes > length || length > length_max {
-            return None;
+        let content = (reference.length, reference.checksum);
+        if let Some(catalog) = &self.catalog {
+            reference = catalog.find(&name(content))?.reference;
         }
-        let value = StoredValue::new(&self.values, head, (length, checksum));
-        value.move_to(Place { file, offset, bytes });
+        let place = self.place(reference).filter(|_| reference.length <= length_max)?;
+        let value = StoredValue::new(&self.values, head, content);
+        value.move_to(place);
         Some(value)
+    }
+
+    pub(super) fn place(&self, reference: Reference) -> Option<Place> {
+        let Reference { offset, bytes, length, .. } = reference;
+        let file = Arc::clone(self.opened.get(reference.position())?);
+        let is_inside = u64::from(offset) + u64::from(bytes) <= file.attachment().bytes();
+        (is_inside && bytes <= length).then_some(Place { file, offset, bytes })
     }
 }
 

@@ -70,7 +70,7 @@ impl ValueFiles {
     }
 
     /// Writes the values that a checkpoint should not contain. If that fails, it contains them.
-    pub(super) fn flush_for_checkpoint(&self, checkpoint_bytes: u64) {
+    pub(crate) fn flush_for_checkpoint(&self, checkpoint_bytes: u64) {
         let _turn = locked(&self.flushing);
         let file_bytes = self.options.file_bytes;
         // Commands add further values meanwhile.

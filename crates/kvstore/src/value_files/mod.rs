@@ -14,19 +14,21 @@
 //! the log restore the state, so no other file counts.
 //!
 //! Where a value is kept is not replicated state. This module knows nothing about keys or
-//! revisions, and starts no thread.
+//! revisions, and starts threads only for an import.
 //!
 //! Reading order: `value` is one value, `file` the format, `flush` writes files, `cache` evicts,
 //! `collect` reclaims the space of dead values, and `checkpoint` encodes references to files.
 //! `purge` finds the files that have deleted data, and `scratch` serves the tools that have no data
-//! directory yet.
+//! directory yet. `import` takes the values of another store, and `catalog` finds them again.
 
 mod cache;
+mod catalog;
 mod checkpoint;
 mod collect;
 mod dictionary;
 mod file;
 mod flush;
+mod import;
 mod purge;
 mod scratch;
 #[cfg(test)]
@@ -41,8 +43,10 @@ use std::{fmt, io};
 
 use raft::storage::{Attachment, AttachmentId, Attachments};
 
-pub(crate) use self::checkpoint::{CheckpointFiles, REFERENCE_BYTES_MAX, Reference, RestoredFiles};
+pub(crate) use self::catalog::{Catalog, Name, Reference};
+pub(crate) use self::checkpoint::{CheckpointFiles, REFERENCE_BYTES_MAX, RestoredFiles};
 use self::file::ValueFile;
+pub use self::import::ValueImport;
 pub(crate) use self::value::StoredValue;
 
 /// The settings of one server. Members may differ in all of them.

@@ -1,6 +1,6 @@
 //! Reads the buckets of etcd's database into the state of a new cluster.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::num::NonZeroU32;
 use std::sync::Arc;
 
@@ -10,8 +10,8 @@ use kvstore::config::format_size as size;
 use kvstore::escape::visible_short;
 use kvstore::store::auth::{ROLES_MAX, ROOT, USERS_MAX};
 use kvstore::store::{
-    Conversion, ConversionError, EntryRef, HistoryImport, ImportedState, LEASES_MAX, LeaseId,
-    Revision, Ttl,
+    Alarm, AlarmKind, Conversion, ConversionError, EntryRef, HistoryImport, ImportedState,
+    LEASES_MAX, LeaseId, Revision, Ttl,
 };
 use kvstore::value_files::ValueFiles;
 use serde::Deserialize;
@@ -29,15 +29,6 @@ const MEMBER_BYTES_MAX: usize = 64 << 10;
 
 /// The quota of `kvctl etcd` without `--quota-backend-bytes`.
 const DEFAULT_QUOTA_BYTES: u64 = 2 << 30;
-
-/// The memory or disk space of a server with an empty store, for its buffers or its log.
-pub(crate) const SERVER_BYTES: u64 = 128 << 20;
-
-/// The default cache of a server, and the values that wait to be written to a file.
-const LARGE_VALUES_IN_MEMORY_BYTES: u64 = 256 << 20;
-
-/// What a version of a key takes in memory, besides its record.
-const VERSION_OVERHEAD_BYTES: u64 = 160;
 
 /// A member of the etcd cluster.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
@@ -77,7 +68,9 @@ pub struct Contents {
     pub version: Option<String>,
     /// The records of the bucket `members`.
     pub members: Vec<Member>,
-    pub(crate) has_alarm: bool,
+    /// The IDs in the bucket `members_removed`.
+    pub(crate) removed: BTreeSet<u64>,
+    pub(crate) alarms: BTreeSet<Alarm>,
 }
 
 /// Receives the entries of a bucket.
@@ -87,6 +80,10 @@ pub type Visit<'a> = &'a mut dyn FnMut(BucketEntry<'_>) -> Result<(), Error>;
 pub trait Tables {
     /// Whether the database has this bucket.
     fn has(&self, name: &str) -> bool;
+    /// The highest key of a bucket that has not been read. It is empty if that is unknown.
+    fn last_key(&self, _name: &str) -> Result<Vec<u8>, Error> {
+        Ok(Vec::new())
+    }
     /// Visits the entries of a bucket in ascending order. A missing bucket is empty.
     fn read(&mut self, name: &str, visit: Visit<'_>) -> Result<(), Error>;
 }
@@ -107,6 +104,10 @@ impl<'a> Buckets<'a> {
 impl Tables for Buckets<'_> {
     fn has(&self, name: &str) -> bool {
         self.buckets.contains_key(name.as_bytes())
+    }
+
+    fn last_key(&self, name: &str) -> Result<Vec<u8>, Error> {
+        self.buckets.get(name.as_bytes()).map_or(Ok(Vec::new()), |it| self.database.last_key(it))
     }
 
     fn read(&mut self, name: &str, visit: Visit<'_>) -> Result<(), Error> {
@@ -143,6 +144,11 @@ pub(crate) fn applied_index(tables: &mut dyn Tables) -> Result<u64, Error> {
     Ok(contents.index.unwrap_or(0))
 }
 
+fn version(record: &records::KeyValue) -> EntryRef<'_> {
+    let (state, lease) = (key_state(record), LeaseId::new(record.lease));
+    EntryRef { key: &record.key, value: &record.value, state, lease }
+}
+
 fn number(entry: &BucketEntry<'_>) -> Result<u64, Error> {
     let bytes = entry.value.try_into();
     bytes.map(u64::from_be_bytes).or_else(|_| corrupt(entry.offset, "invalid number"))
@@ -154,6 +160,16 @@ impl Contents {
         buckets: &mut dyn Tables,
         mut on_read: impl FnMut(u64),
     ) -> Result<Option<Contents>, Error> {
+        let Some(mut contents) = Contents::read_without_keys(buckets)? else { return Ok(None) };
+        let mut bytes = 0;
+        contents.read_keys(buckets, |keys, _| {
+            on_read(keys.version_bytes - std::mem::replace(&mut bytes, keys.version_bytes));
+        })?;
+        Ok(Some(contents))
+    }
+
+    /// Reads everything except the bucket `key`, which takes little time.
+    pub(crate) fn read_without_keys(buckets: &mut dyn Tables) -> Result<Option<Contents>, Error> {
         let has_all = |names: &[&str]| names.iter().all(|name| buckets.has(name));
         if !has_all(&["key", "meta"]) {
             return Ok(None);
@@ -165,17 +181,39 @@ impl Contents {
         let mut contents = Contents::default();
         buckets.read("meta", &mut |entry| contents.add_meta(&entry))?;
         buckets.read("lease", &mut |entry| contents.add_lease(&entry))?;
-        let Contents { state, keys, findings, .. } = &mut contents;
+        let Contents { state, findings, .. } = &mut contents;
         findings.check_count(Kind::LeaseCount, state.leases().count(), LEASES_MAX);
-        buckets.read("key", &mut |entry| {
-            on_read(entry.value.len() as u64);
-            keys.add(&entry, state)
-        })?;
-        state.raise_revision(keys.revision);
-        keys.check(findings);
+        // An invalid key is reported with its offset when the bucket is read.
+        if let Ok((revision, _)) = parse_revision(&buckets.last_key("key")?, 0) {
+            state.raise_revision(revision);
+        }
         contents.read_auth(buckets)?;
         contents.read_cluster(buckets)?;
         Ok(Some(contents))
+    }
+
+    /// Indexes the keys. `on_version` gets each version, after the index that includes it.
+    pub(crate) fn read_keys(
+        &mut self,
+        buckets: &mut dyn Tables,
+        mut on_version: impl FnMut(&KeyIndex, EntryRef<'_>),
+    ) -> Result<(), Error> {
+        let Contents { state, keys, findings, compacted, .. } = self;
+        buckets.read("key", &mut |entry| {
+            if let Some(record) = decode_version(&entry, compacted.unwrap_or_default())? {
+                keys.add(&entry, &record, state)?;
+                on_version(keys, version(&record));
+            }
+            Ok(())
+        })?;
+        state.raise_revision(keys.revision);
+        keys.check(findings);
+        Ok(())
+    }
+
+    /// A store with the leases, users and roles, which is ready for the versions of the keys.
+    pub(crate) fn begin_history(&self) -> HistoryImport {
+        HistoryImport::new(self.state.clone(), self.compacted)
     }
 
     /// Reads the bucket `key` again, into a store with the history. `scratch` keeps its large
@@ -185,35 +223,22 @@ impl Contents {
         buckets: &mut dyn Tables,
         scratch: Arc<ValueFiles>,
     ) -> Result<Conversion, HistoryError> {
-        let import = HistoryImport::new(self.state.clone(), self.compacted);
-        let (mut import, mut result) = (import.with_value_files(scratch), Ok(()));
+        let (mut import, mut result) = (self.begin_history().with_value_files(scratch), Ok(()));
         buckets.read("key", &mut |entry| {
             if result.is_ok()
                 && let Some(record) = decode_version(&entry, self.state.revision())?
             {
-                let (state, lease) = (key_state(&record), LeaseId::new(record.lease));
-                result =
-                    import.add(EntryRef { key: &record.key, value: &record.value, state, lease });
+                result = import.add(version(&record));
             }
             Ok(())
         })?;
         Ok(result.and_then(|()| import.finish())?)
     }
 
-    /// About how much memory a server needs for all versions.
-    pub fn memory_bytes(&self) -> u64 {
-        let on_disk = self.keys.large_value_bytes.saturating_sub(LARGE_VALUES_IN_MEMORY_BYTES);
-        SERVER_BYTES + self.data_bytes() - on_disk
-    }
-
-    fn data_bytes(&self) -> u64 {
-        self.keys.version_bytes + self.keys.versions * VERSION_OVERHEAD_BYTES
-    }
-
     /// Returns the configured or the default quota, if all versions together may exceed it.
     pub(crate) fn quota_exceeded_by_history(&self, configured: Option<u64>) -> Option<u64> {
         let quota = configured.unwrap_or(DEFAULT_QUOTA_BYTES);
-        (self.data_bytes() >= quota).then_some(quota)
+        (self.keys.data_bytes() >= quota).then_some(quota)
     }
 
     /// Adds a warning and returns `false` if the keys fill the configured or the default quota.
@@ -310,10 +335,17 @@ impl Contents {
             }
             Ok(())
         })?;
+        buckets.read("members_removed", &mut |entry| {
+            let id = str::from_utf8(entry.key).ok().and_then(|it| u64::from_str_radix(it, 16).ok());
+            self.removed.extend(id);
+            Ok(())
+        })?;
         buckets.read("alarm", &mut |entry| {
             let alarm: records::Alarm = records::decode(entry.key, entry.offset)?;
-            self.has_alarm = true;
-            if alarm.kind == records::Alarm::CORRUPT {
+            let is_corrupt = alarm.kind == records::Alarm::CORRUPT;
+            let kind = if is_corrupt { AlarmKind::Corrupt } else { AlarmKind::NoSpace };
+            self.alarms.insert(Alarm { kind, member: alarm.member });
+            if is_corrupt {
                 let member = format!("member {:x}", alarm.member);
                 self.findings.add(Kind::CorruptionAlarm, member.as_bytes());
             }

@@ -17,6 +17,15 @@ use kvstore::value_files::ValueOptions;
 
 use super::findings::{Findings, Kind};
 
+/// The memory or disk space of a server with an empty store, for its buffers or its log.
+pub(crate) const SERVER_BYTES: u64 = 128 << 20;
+
+/// The default cache of a server, and the values that wait to be written to a file.
+const LARGE_VALUES_IN_MEMORY_BYTES: u64 = 256 << 20;
+
+/// What a version of a key takes in memory, besides its record.
+const VERSION_OVERHEAD_BYTES: u64 = 160;
+
 /// No cluster reaches this revision, and a restore could overflow above it.
 const REVISION_MAX: u64 = 1 << 62;
 
@@ -106,18 +115,17 @@ fn existing_lease(record: &KeyValue, state: &ImportedState) -> Option<LeaseId> {
 }
 
 impl KeyIndex {
-    /// Adds the next entry of the bucket `key`. `state` must have all leases, and the revision of
-    /// the last compaction.
+    /// Adds the next entry of the bucket `key`. `state` must have all leases.
     ///
     /// An unfinished compaction does not matter: etcd removes versions oldest first, so it never
     /// removes a tombstone before the versions that the tombstone hides.
     pub(super) fn add(
         &mut self,
         entry: &BucketEntry<'_>,
+        record: &KeyValue,
         state: &ImportedState,
     ) -> Result<(), Error> {
-        self.revision = parse_revision(entry.key, entry.offset)?.0;
-        let Some(record) = decode_version(entry, state.revision())? else { return Ok(()) };
+        self.revision = Revision(record.mod_revision);
         self.versions += 1;
         self.version_bytes += entry.value.len() as u64;
         if record.value.len() as u64 > ValueOptions::default().inline_bytes_max {
@@ -131,11 +139,26 @@ impl KeyIndex {
             offset: entry.offset,
             record_bytes: u32::try_from(entry.value.len()).map_err(io::Error::other)?,
             value_bytes: u32::try_from(record.value.len()).map_err(io::Error::other)?,
-            has_possible_version: ImportedState::accepts(key_state(&record)),
-            lacks_lease: record.lease != 0 && existing_lease(&record, state).is_none(),
+            has_possible_version: ImportedState::accepts(key_state(record)),
+            lacks_lease: record.lease != 0 && existing_lease(record, state).is_none(),
         };
-        self.keys.insert(record.key.into(), newest);
+        self.keys.insert(record.key.as_slice().into(), newest);
         Ok(())
+    }
+
+    /// About how much memory a server needs for all versions.
+    pub fn memory_bytes(&self) -> u64 {
+        let on_disk = self.large_value_bytes.saturating_sub(LARGE_VALUES_IN_MEMORY_BYTES);
+        SERVER_BYTES + self.data_bytes() - on_disk
+    }
+
+    pub(super) fn data_bytes(&self) -> u64 {
+        self.version_bytes + self.versions * VERSION_OVERHEAD_BYTES
+    }
+
+    /// About the size of a checkpoint, which has everything except the large values.
+    pub(crate) fn checkpoint_bytes(&self) -> u64 {
+        self.version_bytes - self.large_value_bytes
     }
 
     /// The number of keys.

@@ -16,4 +16,5 @@ mod tests;
 
 pub use self::contents::{Buckets, Contents, HistoryError, Member, Tables, Visit};
 pub use self::findings::{Finding, Findings, Kind};
+pub(crate) use self::keys::SERVER_BYTES;
 pub use self::keys::{KeyIndex, MODIFIED};

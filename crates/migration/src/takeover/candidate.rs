@@ -1,19 +1,23 @@
 //! One attempt of this member to get a plan decided.
 
+use std::fs::File;
+use std::io;
+use std::os::fd::OwnedFd;
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::StreamExt;
 use futures_util::future::join_all;
 use futures_util::stream::FuturesUnordered;
+use kvstore::server::Staging;
 use raft::takeover::{Ballot, Campaign};
 use tokio::task::spawn_blocking;
 use tokio::time::{sleep, timeout};
 
 use super::error::Error;
-use super::messages::{Peer, Plan, Request, Vote};
+use super::messages::{CHECKPOINT, Peer, Plan, Request, Vote};
 use super::peers::Peers;
-use super::plan::OwnPlan;
+use super::states::States;
 use super::voter::Voter;
 
 /// An upload is abandoned after this time, plus a second for each MiB.
@@ -30,10 +34,7 @@ pub(super) struct Candidate<'a> {
 
 impl Candidate<'_> {
     /// Runs the ballot. The inner error says why nothing was decided.
-    pub(super) async fn run(
-        mut self,
-        own: Option<Arc<OwnPlan>>,
-    ) -> Result<Result<(), String>, Error> {
+    pub(super) async fn run(mut self, own: Option<Plan>) -> Result<Result<(), String>, Error> {
         let Candidate { voter, peers, .. } = self;
         let (ballot, me, origin) =
             (self.campaign.ballot, voter.record().me(), voter.record().origin);
@@ -51,6 +52,8 @@ impl Candidate<'_> {
                 promised.push((peer, vote));
             }
         }
+        let has_earlier_release = promised.iter().any(|(_, vote)| vote.values_through.is_none());
+        let own = own.map(|plan| (has_earlier_release && plan.reserved.is_empty(), plan));
         let Some(plan) = self.accept_own(own).await? else {
             return Ok(Err("another member has begun a later attempt".to_owned()));
         };
@@ -80,12 +83,18 @@ impl Candidate<'_> {
     }
 
     /// Accepts the plan that this member must propose, unless it has promised a later ballot.
-    async fn accept_own(&self, own: Option<Arc<OwnPlan>>) -> Result<Option<Plan>, Error> {
+    /// The flag of its own plan selects a self-contained state.
+    async fn accept_own(&self, own: Option<(bool, Plan)>) -> Result<Option<Plan>, Error> {
         let accepted = self.voter.record().acceptor.accepted().cloned();
-        let (directory, ballot) = (self.voter.directory.clone(), self.campaign.ballot);
+        let (states, ballot) = (Arc::clone(&self.voter.states), self.campaign.ballot);
         let plan = match (accepted, own) {
             (Some(plan), _) => plan,
-            (None, Some(own)) => off_thread(move || own.write(&directory)).await?,
+            (None, Some((true, own))) => {
+                off_thread(move || states.save_self_contained(&own)).await?
+            }
+            (None, Some((false, own))) => {
+                off_thread(move || states.save(&own).map(|()| own)).await?
+            }
             (None, None) => return Ok(None),
         };
         self.voter.update(|record| record.acceptor.accept(ballot, plan.clone()).then_some(plan))
@@ -100,15 +109,15 @@ async fn propose(
     plan: &Plan,
 ) -> Result<(), String> {
     if vote.accepted != Some(plan.id) {
-        let (path, limit) =
-            (voter.directory.state(plan.id), Duration::from_secs(plan.state.bytes >> 20));
+        let (target, state, bytes) = open_state(voter, plan, vote).await?;
+        let limit = Duration::from_secs(bytes >> 20);
         let has_left = async {
             while peers.waiting().iter().any(|(other, _)| other.id == peer.id) {
                 sleep(PRESENCE_INTERVAL).await;
             }
         };
         let uploaded = tokio::select! {
-            uploaded = peers.upload(peer, plan, &path) => Some(uploaded),
+            uploaded = peers.upload(peer, &target, state) => Some(uploaded),
             _ = timeout(UPLOAD_TIMEOUT + limit, has_left) => None,
         };
         uploaded.ok_or("it has stopped responding")?.map_err(|error| error.to_string())?;
@@ -118,6 +127,23 @@ async fn propose(
         Some(_) => Err("it has refused this attempt".to_owned()),
         None => Err("it does not respond".to_owned()),
     }
+}
+
+/// The last part of the path to which a state is uploaded, that state, and its largest size.
+async fn open_state(voter: &Voter, plan: &Plan, vote: Vote) -> Result<(String, File, u64), String> {
+    if !plan.has_checkpoints() {
+        let file = File::open(voter.directory.state(plan.id)).map_err(|it| it.to_string())?;
+        return Ok((format!("{:x}", plan.id), file, plan.state.bytes));
+    }
+    let through = vote.values_through.ok_or("it needs the same release of kvctl as this member")?;
+    let (states, plan) = (Arc::clone(&voter.states), plan.clone());
+    let loaded = off_thread(move || states.load(&plan).map(|store| (plan, store))).await;
+    let (plan, store) = loaded.map_err(|error| error.to_string())?;
+    let (reader, mut writer) = io::pipe().map_err(|error| error.to_string())?;
+    let bytes = Staging::sent_bytes_max(&store);
+    // After an error the stream is incomplete, which the other member reports.
+    spawn_blocking(move || States::send((&plan, &store), through, &mut writer));
+    Ok((CHECKPOINT.to_owned(), OwnedFd::from(reader).into(), bytes))
 }
 
 /// Runs blocking work so that the ports are served meanwhile.

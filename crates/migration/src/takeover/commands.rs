@@ -3,6 +3,7 @@
 use kvstore::config::format_size as size;
 use kvstore::config::{HttpUrl, Scheme, ServerConfig, Url};
 use kvstore::escape::visible_short;
+use kvstore::server::{Pace, Staging, StandaloneTls};
 
 use super::error::Error;
 use super::launch::{Flags, Identity, Options};
@@ -29,7 +30,14 @@ pub async fn check(
         return Err(Error::NoData(directory.member));
     }
     let lock = Lock::take(&directory)?;
-    let survey = Survey::new(options, flags, &lock)?;
+    let mut survey = Survey::new(options, flags, &lock)?;
+    if lock.is_etcd_running || !survey.may_convert() {
+        survey.read_keys(None)?;
+    } else {
+        let failed = |error| Error::file("write to", &directory.member, &error);
+        let trial = directory.temporary_directory().map_err(failed)?;
+        survey.read_keys(Some(&Staging::open(trial.path(), Pace::Urgent).map_err(failed)?))?;
+    }
     let Survey { source, record, .. } = &survey;
     let (contents, etcd) =
         (&source.contents, if lock.is_etcd_running { "running" } else { "stopped" });
@@ -66,9 +74,16 @@ pub async fn check(
             state.as_deref().unwrap_or("was not contacted")
         )
     }));
-    let warnings = survey.warnings().into_iter().chain(relay_warnings(flags, record));
+    lines.extend(survey.reserved.iter().map(|peer| {
+        format!(
+            "{:8} ({:x}) has never started",
+            if peer.is_learner { "learner" } else { "voter" },
+            peer.id
+        )
+    }));
+    let warnings = survey.warnings().into_iter().chain(relay_warnings(flags, &survey));
     lines.extend(warnings.map(|text| format!("warning: {text}")));
-    survey.verdict(&directory)?;
+    survey.verdict()?;
     let failing = seen.iter().filter(|(_, it)| matches!(it, Seen::Absent(_) | Seen::Conflict(_)));
     let names = Vec::from_iter(failing.map(|(peer, _)| visible_short(peer.name.as_bytes())));
     if !names.is_empty() {
@@ -79,9 +94,12 @@ pub async fn check(
 }
 
 /// What may keep this member's clients from being relayed.
-fn relay_warnings(flags: &dyn Flags, record: &Record) -> Vec<String> {
+fn relay_warnings(flags: &dyn Flags, Survey { record, source, .. }: &Survey<'_>) -> Vec<String> {
+    let is_user = |name: &str| source.contents.state.auth().user(name).is_some();
+    let may_add_tls = load_tls(flags, record).is_ok_and(|tls| tls.for_relaying(is_user).is_some());
     let others = || record.members.iter().filter(|it| it.id != record.me() && !it.is_learner);
-    let is_closed = |url: &&Url| others().all(|peer| targets(peer, url.has_tls).is_empty());
+    let lacks = |has_tls| others().all(|peer| targets(peer, has_tls).is_empty());
+    let is_closed = |url: &&Url| lacks(url.has_tls) && (!may_add_tls || lacks(true));
     let identity = Identity::of(record);
     let Ok(config) = flags.configure(&identity) else { return Vec::new() };
     let listeners = config.server(&identity.id).map_or(&[][..], ServerConfig::http_listeners);
@@ -152,8 +170,11 @@ pub async fn unfence(options: &Options, flags: &dyn Flags) -> Result<String, Err
 }
 
 async fn probe(flags: &dyn Flags, record: &Record) -> Result<Vec<(Peer, Seen)>, Error> {
+    Ok(Peers::new(&load_tls(flags, record)?).probe_all(record).await)
+}
+
+fn load_tls(flags: &dyn Flags, record: &Record) -> Result<StandaloneTls, Error> {
     // The certificate of auto-TLS must not be created in the data directory.
     let scratch = tempfile::tempdir().map_err(Error::system)?;
-    let tls = flags.load_tls(&Identity::of(record), scratch.path())?;
-    Ok(Peers::new(&tls).probe_all(record).await)
+    flags.load_tls(&Identity::of(record), scratch.path())
 }

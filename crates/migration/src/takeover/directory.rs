@@ -5,7 +5,8 @@
 //! | `snap/`, `wal/` | etcd's files. Nothing changes them. |
 //! | `snap` as a regular file | the fence; etcd's `snap/` is then in `etcd/` |
 //! | `takeover.json` | the [`Record`], from the fence on |
-//! | `takeover-ID.state` | the state of a plan, until it is installed |
+//! | `values/` | value files and checkpoints, until they are installed |
+//! | `takeover-ID.state` | the self-contained state of a plan, until it is installed |
 //! | `etcd/wal/` | etcd's `wal/`, once a plan is decided; or `etcd/` below `--wal-dir` |
 
 use std::fs::{self, File};
@@ -15,7 +16,7 @@ use std::path::{Path, PathBuf};
 use kvstore::server::layout::FENCE_TEXT;
 use rustix::fs::{Access, CWD, RenameFlags, access, renameat_with, statfs};
 use rustix::io::Errno;
-use tempfile::NamedTempFile;
+use tempfile::{NamedTempFile, TempDir};
 
 use super::error::Error;
 use super::messages::Record;
@@ -38,6 +39,23 @@ impl Directory {
     /// Where the server keeps its state.
     pub(super) fn kvctl(&self) -> PathBuf {
         self.member.join("kvctl")
+    }
+
+    /// Where the converted data is until the server has a directory.
+    pub(super) fn values(&self) -> PathBuf {
+        self.member.join("values")
+    }
+
+    /// The size of the files there.
+    pub(super) fn staged_bytes(&self) -> u64 {
+        let entries = fs::read_dir(self.values()).into_iter().flatten().flatten();
+        entries.filter_map(|entry| Some(entry.metadata().ok()?.len())).sum()
+    }
+
+    /// Removes everything that a finished or abandoned takeover has converted.
+    pub(super) fn remove_converted(&self) -> io::Result<()> {
+        self.remove_states(None)?;
+        ignore_missing(fs::remove_dir_all(self.values()))
     }
 
     /// Where etcd's files are kept after the fence.
@@ -75,8 +93,7 @@ impl Directory {
 
     /// Tries the operations of [`fence`](Self::fence) on files of its own.
     pub(super) fn try_fence(&self) -> io::Result<()> {
-        let mut builder = tempfile::Builder::new();
-        let trial = builder.prefix(STATE_PREFIX).tempdir_in(&self.member)?;
+        let trial = self.temporary_directory()?;
         let (file, directory) = (trial.path().join("file"), trial.path().join("directory"));
         fs::write(&file, FENCE_TEXT)?;
         fs::create_dir(&directory)?;
@@ -116,7 +133,7 @@ impl Directory {
         // A record must never outlive the state that it has accepted.
         ignore_missing(fs::remove_file(self.member.join(RECORD)))?;
         sync(&self.member)?;
-        self.remove_states(None)?;
+        self.remove_converted()?;
         let note = self.retired().join("snap");
         exchange(&note, &self.member.join("snap"))?;
         sync(&self.member)?;
@@ -152,6 +169,10 @@ impl Directory {
 
     pub(super) fn temporary_file(&self) -> io::Result<NamedTempFile> {
         tempfile::Builder::new().prefix(STATE_PREFIX).tempfile_in(&self.member)
+    }
+
+    pub(super) fn temporary_directory(&self) -> io::Result<TempDir> {
+        tempfile::Builder::new().prefix(STATE_PREFIX).tempdir_in(&self.member)
     }
 
     /// Durably gives a temporary file its name.
@@ -194,6 +215,31 @@ impl Directory {
         }
         sync(&to).and_then(|()| sync(&from))
     }
+}
+
+/// Tells a conversion when to stop, so that it never fills the disk.
+pub(super) struct SpaceWatch {
+    path: PathBuf,
+    free_bytes_min: u64,
+    next_check: u64,
+}
+
+impl SpaceWatch {
+    pub(super) fn new(directory: &Directory, free_bytes_min: u64) -> SpaceWatch {
+        SpaceWatch { path: directory.member.clone(), free_bytes_min, next_check: 0 }
+    }
+
+    /// `read_bytes` is the progress of the conversion.
+    pub(super) fn is_short(&mut self, read_bytes: u64) -> bool {
+        read_bytes >= self.next_check && {
+            self.next_check = read_bytes + (4 << 20);
+            free_disk_bytes(&self.path).is_some_and(|free| free < self.free_bytes_min)
+        }
+    }
+}
+
+pub(super) fn free_disk_bytes(path: &Path) -> Option<u64> {
+    rustix::fs::statvfs(path).ok().map(|it| it.f_bavail.saturating_mul(it.f_frsize))
 }
 
 fn exchange(one: &Path, other: &Path) -> io::Result<()> {

@@ -14,6 +14,8 @@ use super::plan::server_id_of;
 /// The flags whose meaning does not depend on etcd's data.
 #[derive(Clone, Debug)]
 pub struct Options {
+    /// `--name`.
+    pub name: String,
     /// `--data-dir`.
     pub data: PathBuf,
     /// `--wal-dir`.

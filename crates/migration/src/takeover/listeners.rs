@@ -1,10 +1,12 @@
 //! Serves this member's ports until its server starts: the takeover at the peer port, probes at
 //! the listeners for metrics, and relays at those for clients.
 
+use std::collections::BTreeSet;
 use std::convert::Infallible;
 use std::io::{self, Write};
 use std::net::SocketAddr;
 use std::rc::Rc;
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -22,13 +24,14 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::task::{JoinSet, spawn_blocking, spawn_local};
 use tokio::time::{sleep, timeout};
 use tokio_rustls::TlsAcceptor;
+use tokio_rustls::rustls::ClientConfig;
 
 use super::error::Error;
 use super::launch::Options;
-use super::messages::Checksum;
+use super::messages::{CHECKPOINT, Checksum};
 use super::peers::{MESSAGE_BYTES_MAX, Peers};
-use super::plan::Summed;
 use super::relay;
+use super::states::Summed;
 use super::voter::Voter;
 use super::waiting::is_ready;
 
@@ -47,6 +50,8 @@ pub(super) struct Ports {
     clients: Vec<HttpUrl>,
     metrics: Vec<HttpUrl>,
     tls: Rc<StandaloneTls>,
+    /// See [`StandaloneTls::for_relaying`].
+    relay_tls: Option<Rc<ClientConfig>>,
 }
 
 impl Ports {
@@ -54,6 +59,7 @@ impl Ports {
         options: &Options,
         server: Option<&ServerConfig>,
         tls: StandaloneTls,
+        users: &BTreeSet<String>,
     ) -> Ports {
         let tcp =
             |urls: &[HttpUrl]| Vec::from_iter(urls.iter().filter(|url| !url.is_unix).cloned());
@@ -61,6 +67,7 @@ impl Ports {
             options: options.clone(),
             clients: tcp(server.map_or(&[], ServerConfig::http_listeners)),
             metrics: tcp(server.map_or(&[], |server| &server.metrics_listen)),
+            relay_tls: tls.for_relaying(|name| users.contains(name)).map(Rc::new),
             tls: Rc::new(tls),
         }
     }
@@ -76,7 +83,9 @@ impl Ports {
         raise_file_limit(2 * CONNECTIONS_MAX as u64);
         for url in &self.clients {
             let (peers, has_tls) = (Rc::clone(peers), url.scheme == Some(Scheme::Https));
-            let serve = move |socket, _| relay::relay(socket, has_tls, Rc::clone(&peers));
+            let tls = self.relay_tls.clone().filter(|_| !has_tls);
+            let serve =
+                move |socket, _| relay::relay(socket, (has_tls, tls.clone()), Rc::clone(&peers));
             relays.spawn_local(accept_all(bind(&url.address).await?, serve));
         }
         for address in &self.options.peer_addresses {
@@ -172,7 +181,7 @@ async fn serve_peer(
     let config = tls.for_accepting_peers().ok_or(io::ErrorKind::Unsupported)?;
     let socket = timeout(READ_TIMEOUT, TlsAcceptor::from(config).accept(socket)).await??;
     let chain = socket.get_ref().1.peer_certificates().unwrap_or_default().to_vec();
-    let members = Vec::from_iter(voter.record().members.iter().flat_map(|it| it.addresses(true)));
+    let members = Vec::from_iter(voter.record().members.iter().flat_map(|it| it.addresses()));
     match !checks_source || tls.admits_peer(chain, source.ip(), &members).await {
         true => serve_http(socket, &respond).await,
         false => {
@@ -199,6 +208,9 @@ async fn respond_to_peer(request: Request<Incoming>, voter: &Voter) -> io::Resul
                 &voter.respond(call).map_err(|it| io::Error::other(it.to_string()))?,
             )?
         }
+        (Method::PUT, Some(rest), _) if voter.is_fenced() && rest.get(1..) == Some(CHECKPOINT) => {
+            serde_json::to_vec(&receive_checkpoint(body, voter).await?)?
+        }
         (Method::PUT, _, Some(plan)) if voter.is_fenced() => {
             serde_json::to_vec(&receive_state(body, plan, voter).await?)?
         }
@@ -206,12 +218,24 @@ async fn respond_to_peer(request: Request<Incoming>, voter: &Voter) -> io::Resul
     }))
 }
 
-async fn receive_state(mut body: Incoming, plan: u64, voter: &Voter) -> io::Result<()> {
-    let mut file = Summed { out: voter.directory.temporary_file()?, sum: Checksum::default() };
+async fn copy_body<W: Write + Send + 'static>(mut body: Incoming, mut file: W) -> io::Result<W> {
     while let Some(frame) = timeout(READ_TIMEOUT, body.frame()).await? {
         let Ok(chunk) = frame.map_err(io::Error::other)?.into_data() else { continue };
         file = spawn_blocking(move || file.write_all(&chunk).map(|()| file)).await??;
     }
+    Ok(file)
+}
+
+async fn receive_checkpoint(body: Incoming, voter: &Voter) -> io::Result<()> {
+    let (states, (reader, writer)) = (Arc::clone(&voter.states), io::pipe()?);
+    let stored = spawn_blocking(move || states.receive(reader));
+    let copied = copy_body(body, writer).await.map(drop);
+    stored.await?.and(copied)
+}
+
+async fn receive_state(body: Incoming, plan: u64, voter: &Voter) -> io::Result<()> {
+    let file = Summed { out: voter.directory.temporary_file()?, sum: Checksum::default() };
+    let file = copy_body(body, file).await?;
     let Summed { out, sum } =
         spawn_blocking(move || file.out.as_file().sync_all().map(|()| file)).await??;
     // The file of an accepted plan was verified, and must stay as it is.

@@ -1,7 +1,8 @@
 //! Derives etcd's members from its last snapshot and the later entries of its log.
 //!
-//! The bucket `members` supplies only names and URLs. Releases before 3.5.26 could leave it with
-//! removed members or without a promotion, so it does not decide who votes.
+//! Names and URLs come from the v2 store of that snapshot. The bucket `members` is only a fallback:
+//! etcd 3.5.1 to 3.5.19 never update its records, and other releases leave removed members in it.
+//! It never decides who votes.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,8 +12,10 @@ use kvhttp::replay::Attributes;
 use prost::Message;
 use raft::takeover::{MemberId, Quorums};
 use serde::Deserialize;
+use serde_json::from_str;
 
-use crate::database::contents::Member;
+use super::v2_keys::SavedNode;
+use crate::database::contents::{Contents, Member, version_numbers};
 
 /// The type of an entry that changes one member.
 pub(super) const CONF_CHANGE: i32 = 1;
@@ -51,21 +54,51 @@ pub(super) struct Membership {
     records: BTreeMap<MemberId, Member>,
     /// The voters before each change that may be uncommitted.
     earlier: Vec<BTreeSet<MemberId>>,
-    /// The last entry that the database has applied, and the last that is known to be committed.
+    /// The last entry that `records` included at the start, if they are those of the database.
     applied: u64,
+    /// The last entry that is known to be committed.
     committed: u64,
+    /// Every member that the database has ever had, and the entry up to which that is complete.
+    admitted: (BTreeSet<MemberId>, u64),
+}
+
+/// The members in a v2 store, each of which has two keys there.
+pub(super) fn saved_members(keys: &[SavedNode]) -> Option<Vec<Member>> {
+    let mut members = BTreeMap::<MemberId, Member>::new();
+    for SavedNode { path, value, .. } in keys {
+        let Some(rest) = path.strip_prefix("/0/members/") else { continue };
+        let (id, key) = rest.split_once('/')?;
+        let (id, saved): (_, Member) = (u64::from_str_radix(id, 16).ok()?, from_str(value).ok()?);
+        let member = members.entry(id).or_insert(Member { id, ..Member::default() });
+        match key {
+            "attributes" => (member.name, member.client_urls) = (saved.name, saved.client_urls),
+            _ => (member.peer_urls, member.is_learner) = (saved.peer_urls, saved.is_learner),
+        }
+    }
+    Some(members.into_values().collect())
 }
 
 impl Membership {
-    /// The members at a snapshot. `stored` are those of the database.
-    pub(super) fn new(at: ConfState, stored: &[Member], applied: u64, commit: u64) -> Membership {
+    /// The members at a snapshot, whose v2 store has the records `saved`.
+    pub(super) fn new(
+        at: ConfState,
+        saved: Option<Vec<Member>>,
+        (database, applied): (&Contents, u64),
+        commit: u64,
+    ) -> Membership {
+        let saved = saved.filter(|saved| saved.is_empty() == at.voters.is_empty());
+        let records = saved.as_ref().unwrap_or(&database.members);
+        let ids = database.members.iter().map(|it| it.id).chain(database.removed.iter().copied());
+        // Before 3.6 a second learner is always rejected.
+        let has_limit = database.version.as_deref().and_then(version_numbers) < Some((3, 6));
         Membership {
             voters: at.voters.into_iter().collect(),
             learners: at.learners.into_iter().collect(),
-            records: stored.iter().map(|member| (member.id, member.clone())).collect(),
+            records: records.iter().map(|member| (member.id, member.clone())).collect(),
             earlier: Vec::new(),
-            applied,
+            applied: if saved.is_some() { 0 } else { applied },
             committed: commit.max(applied),
+            admitted: (ids.collect(), if has_limit { u64::MAX } else { applied }),
         }
     }
 
@@ -80,11 +113,13 @@ impl Membership {
         let (peer_urls, before) = (peer_urls.unwrap_or_default(), self.voters.clone());
         let (is_member, is_taken) = (self.contains(id), self.has_other_at(id, &peer_urls));
         let is_applied = entry.index <= self.applied;
+        let is_unadmitted = entry.index <= self.admitted.1 && !self.admitted.0.contains(&id);
         match kind {
             ADD_VOTER if is_promotion => self.voters.extend(self.learners.take(&id)),
             // The database is the only record of the outcome, because the limit on learners is a
             // flag, and the URLs of the other members may have changed since.
             ADD_LEARNER if is_applied && !self.records.contains_key(&id) => {}
+            ADD_LEARNER if !self.learners.is_empty() && is_unadmitted => {}
             // A member that was removed later may have had these URLs.
             ADD_VOTER if is_applied && !self.records.contains_key(&id) && self.has_unlisted() => {}
             ADD_VOTER | ADD_LEARNER if is_member || is_taken && !self.records.contains_key(&id) => {
@@ -113,6 +148,20 @@ impl Membership {
             self.earlier.push(before);
         }
         Some(())
+    }
+
+    /// Names the members with which a cluster was bootstrapped or restored. The v2 store has their
+    /// names only once they have started, and any other member has none before that.
+    pub(super) fn name_initial_members(&mut self, earlier: &[EtcdEntry], stored: &[Member]) {
+        let added = earlier.iter().filter_map(|entry| {
+            let change = ConfChange::decode(entry.data.clone()).ok()?;
+            Some((change.member, serde_json::from_slice::<Context>(&change.context).ok()?.name))
+        });
+        for (id, name) in added.chain(stored.iter().map(|it| (it.id, it.name.clone()))) {
+            if let Some(member) = self.records.get_mut(&id).filter(|it| it.name.is_empty()) {
+                member.name = name;
+            }
+        }
     }
 
     pub(super) fn publish(&mut self, id: MemberId, Attributes { name, client_urls }: Attributes) {
@@ -169,9 +218,31 @@ mod tests {
         Member { id, peer_urls: vec![format!("u{id}")], is_learner, ..Member::default() }
     }
 
+    fn at_snapshot() -> ConfState {
+        ConfState { voters: vec![1, 2], learners: vec![3] }
+    }
+
+    fn database(stored: &[Member]) -> Contents {
+        let mut contents = Contents::default();
+        contents.members = stored.to_vec();
+        contents
+    }
+
+    #[test]
+    fn the_snapshot_and_the_log_override_an_outdated_database() {
+        let saved = vec![stored(1, false), stored(2, false), stored(3, true)];
+        let outdated = database(&[stored(1, false), stored(9, false)]);
+        let mut members = Membership::new(at_snapshot(), Some(saved), (&outdated, 10), 12);
+        members.apply(&change(7, UPDATE, 1, r#"{"peerURLs":["moved"]}"#)).unwrap();
+        members.apply(&change(8, ADD_LEARNER, 4, r#"{"peerURLs":["u4"]}"#)).unwrap();
+        members.apply(&change(9, ADD_VOTER, 5, r#"{"peerURLs":["u1"]}"#)).unwrap();
+        let mut problems = Vec::new();
+        let urls = members.finish(&mut problems).0.into_iter().flat_map(|it| it.peer_urls);
+        assert_eq!((Vec::from_iter(urls).join(" "), problems), ("moved u2 u3 u1".into(), vec![]));
+    }
+
     fn replay(stored: &[Member], changes: &[EtcdEntry]) -> (Vec<Vec<u64>>, usize) {
-        let mut members =
-            Membership::new(ConfState { voters: vec![1, 2], learners: vec![3] }, stored, 10, 12);
+        let mut members = Membership::new(at_snapshot(), None, (&database(stored), 10), 12);
         changes.iter().for_each(|entry| members.apply(entry).unwrap());
         let mut problems = Vec::new();
         let (_, Quorums(quorums)) = members.finish(&mut problems);

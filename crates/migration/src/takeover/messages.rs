@@ -4,13 +4,18 @@
 //! |---|---|---|
 //! | `GET /kvctl/takeover` | | a [`Report`]; `null` from a newer member, and 404 from etcd |
 //! | `PUT /kvctl/takeover` | a [`Call`] | a [`Vote`] |
-//! | `PUT /kvctl/takeover/ID` | the state of that plan | `null` |
+//! | `PUT /kvctl/takeover/ID` | the self-contained state of that plan | `null` |
+//! | `PUT /kvctl/takeover/checkpoint` | a [`Plan`] in one line, then its checkpoint | `null` |
 //!
 //! Members of different releases may take over together, so fields can only be added.
 
 use kvstore::config::{Url, is_loopback};
+use kvstore::store::Revision;
 use raft::takeover::{Acceptor, Ballot, LogEnd, MemberId, Quorums, Rank, Status, Value};
 use serde::{Deserialize, Serialize};
+
+/// The last part of the path to which a checkpoint is uploaded.
+pub(super) const CHECKPOINT: &str = "checkpoint";
 
 /// The data that a member's log continues. Only members of one origin may be compared.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -49,8 +54,14 @@ pub(super) struct Peer {
 }
 
 impl Peer {
-    /// Its address, and those of its other peer URLs with this scheme.
-    pub(super) fn addresses(&self, has_tls: bool) -> impl Iterator<Item = String> {
+    /// Whether the peer URL at its address is https.
+    pub(super) fn has_tls(&self) -> bool {
+        Url::parse_peers(&self.peer_urls).any(|url| url.has_tls && url.is_at(&self.address))
+    }
+
+    /// Its address, and those of its other peer URLs with the same scheme.
+    pub(super) fn addresses(&self) -> impl Iterator<Item = String> {
+        let has_tls = self.has_tls();
         // The loopback URL of a member on another machine would lead to the wrong member.
         let is_other = move |url: &Url| {
             let is_reachable = is_loopback(&self.address) || !is_loopback(&url.address);
@@ -69,13 +80,25 @@ pub(super) struct Plan {
     pub(super) id: u64,
     pub(super) origin: Origin,
     pub(super) members: Vec<Peer>,
+    /// The members that have never started. Each becomes a reservation.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(super) reserved: Vec<Peer>,
     pub(super) quorums: Quorums,
     /// The last of etcd's entries that the state includes.
     pub(super) etcd_end: LogEnd,
     /// The position of the state in the new log.
     pub(super) index: u64,
     pub(super) term: u64,
+    /// That of its self-contained snapshot, or the default if each member has a checkpoint.
     pub(super) state: Checksum,
+}
+
+impl Plan {
+    /// Whether each member stores the state as a checkpoint of its own value files. Such a plan is
+    /// proposed only to members that [announce](Vote::values_through) their values.
+    pub(super) fn has_checkpoints(&self) -> bool {
+        self.state == Checksum::default()
+    }
 }
 
 impl Value for Plan {
@@ -168,4 +191,7 @@ pub(super) struct Vote {
     pub(super) is_granted: bool,
     /// The ID of the plan whose state the member has.
     pub(super) accepted: Option<u64>,
+    /// The revision up to which it has the large values. Earlier releases do not send this.
+    #[serde(default)]
+    pub(super) values_through: Option<Revision>,
 }

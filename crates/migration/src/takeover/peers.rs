@@ -5,7 +5,6 @@ use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::{self, Read};
 use std::net::IpAddr;
-use std::path::Path;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -176,17 +175,17 @@ impl Peers {
         decode(&response.ok()?.ok()?).ok()
     }
 
-    /// Sends the state of `plan`, which is at `path`. The caller limits the time.
-    pub(super) async fn upload(&self, peer: &Peer, plan: &Plan, path: &Path) -> io::Result<()> {
+    /// Sends a state to this path below that of the takeover. The caller limits the time.
+    pub(super) async fn upload(&self, peer: &Peer, target: &str, state: File) -> io::Result<()> {
         let read = |file: File| {
             let mut chunk = Vec::with_capacity(CHUNK_BYTES as usize);
             let bytes = (&file).take(CHUNK_BYTES).read_to_end(&mut chunk)?;
             io::Result::Ok((bytes > 0).then(|| (Frame::data(chunk.into()), file)))
         };
-        let chunks = stream::try_unfold(File::open(path)?, move |file| async move {
+        let chunks = stream::try_unfold(state, move |file| async move {
             spawn_blocking(move || read(file)).await?
         });
-        let target = format!("{TAKEOVER_PATH}/{:x}", plan.id);
+        let target = format!("{TAKEOVER_PATH}/{target}");
         decode(
             &self
                 .send(peer, (Method::PUT, &target), BodyExt::boxed(StreamBody::new(chunks)))
@@ -203,14 +202,17 @@ impl Peers {
         let request =
             hyper::Request::builder().method(method).uri(path).header(HOST, &peer.address);
         let request = request.body(body).map_err(io::Error::other)?;
-        let dials = peer.addresses(self.tls.is_some()).map(|at| Box::pin(self.connect(at)));
+        let dials = peer.addresses().map(|at| Box::pin(self.connect(at, peer.has_tls())));
         let socket = select_ok(dials).await?.0;
         exchange(socket, request).await
     }
 
-    async fn connect(&self, address: String) -> io::Result<Box<dyn Socket>> {
+    async fn connect(&self, address: String, has_tls: bool) -> io::Result<Box<dyn Socket>> {
         let socket = connect_from(self.source, &address).await?;
-        let Some(tls) = &self.tls else { return Ok(Box::new(socket)) };
+        if !has_tls {
+            return Ok(Box::new(socket));
+        }
+        let tls = self.tls.as_ref().ok_or_else(|| io::Error::other("it needs --peer-cert-file"))?;
         let host = server_name(&address).ok_or(io::ErrorKind::InvalidInput)?;
         Ok(Box::new(tls.connect(host, socket).await?))
     }

@@ -1,5 +1,6 @@
 //! Reads what etcd has left on one member's disk, and converts it to a store.
 
+use std::collections::BTreeSet;
 use std::fs::{self, File, TryLockError};
 use std::io::{self, BufReader};
 use std::path::{Path, PathBuf};
@@ -8,16 +9,16 @@ use bytes::Bytes;
 use etcdfile::bolt::{self, Database};
 use etcdfile::wal::{self, ConfState, Log};
 use kvhttp::replay::{Logged, ReplayError, Request, Rules, V2Request};
-use kvstore::store::{Conversion, ConversionError, Ttl};
-use kvstore::value_files::ValueFiles;
+use kvstore::store::{Alarm, AlarmKind, Conversion, ConversionError, EntryRef, Ttl};
 use prost::Message;
 use raft::takeover::Quorums;
 
 use super::directory::Directory;
 use super::error::Error;
-use super::members::{CONF_CHANGE, Membership};
-use super::v2_keys::V2Keys;
-use crate::database::contents::{self, Buckets, Contents, HistoryError, Member, Tables};
+use super::members::{CONF_CHANGE, Membership, saved_members};
+use super::v2_keys::{SavedNode, V2Keys, saved_keys};
+use crate::database::KeyIndex;
+use crate::database::contents::{self, Buckets, Contents, Member, Tables};
 use crate::database::live::LiveBuckets;
 
 /// What makes etcd apply the rest of its log, so that nothing is left to replay.
@@ -43,14 +44,18 @@ impl Lock {
     }
 }
 
-/// The files of a member, without the values of its keys.
+/// The files of a member. Its keys are [read](Self::read_keys) separately.
 #[derive(Debug)]
 pub(super) struct Source {
     database: (File, PathBuf),
     pub(super) contents: Contents,
     /// Its entries after the database have moved to `requests`.
     pub(super) log: Log,
-    requests: Vec<(u64, Box<Request>)>,
+    /// Each with its index, and the alarm that is active when it is applied.
+    requests: Vec<(u64, Box<Request>, Option<AlarmKind>)>,
+    /// The alarms after the last entry.
+    pub(super) alarms: BTreeSet<Alarm>,
+    is_live: bool,
     pub(super) members: Vec<Member>,
     pub(super) quorums: Quorums,
     /// Each reason to refuse this data, as a sentence with its remedy.
@@ -71,28 +76,28 @@ impl Source {
             let path = directory.snap().join(format!("{:016x}.snap.db", log.snapshot.index));
             database = (File::open(&path).map_err(|error| damaged(&path, &error))?, path);
         }
-        let contents = with_tables(&database, is_live, |tables| Contents::read(tables, |_| {}))?;
+        let contents = with_tables(&database, is_live, Contents::read_without_keys)?;
         let contents = contents.ok_or_else(|| damaged(&database.1, &"it lacks etcd's buckets"))?;
         let applied = if is_live { applied } else { contents.index.unwrap_or(0) };
         if applied < log.snapshot.index && !is_live {
             return Err(damaged(&database.1, &"it is older than the last snapshot in the log"));
         }
-        let mut problems = Vec::from_iter(
-            contents.findings.problems().map(|it| format!("{}; change that in etcd", it.text())),
-        );
-        problems.extend(contents.has_alarm.then(|| {
-            "an alarm is active; remove its cause, and run `etcdctl alarm disarm`".to_owned()
-        }));
-        problems.extend(contents.version.as_deref().and_then(version_problem));
+        let mut problems = Vec::from_iter(contents.version.as_deref().and_then(version_problem));
         let (at_snapshot, v2_store) = read_snapshot_file(directory, &log)?;
-        problems.extend(v2_problem(v2_store, &log, contents.version.as_deref()));
-        let members = Membership::new(at_snapshot, &contents.members, applied, log.state.commit);
-        let quorums = Quorums(Vec::new());
+        let saved = v2_store.and_then(|json| saved_keys(&json));
+        let records = saved.as_deref().ok().and_then(saved_members);
+        problems.extend(v2_problem(saved, &log, contents.version.as_deref()));
+        let mut members =
+            Membership::new(at_snapshot, records, (&contents, applied), log.state.commit);
+        members.name_initial_members(&log.earlier_changes, &contents.members);
+        let (quorums, alarms) = (Quorums(Vec::new()), contents.alarms.clone());
         let mut source = Source {
             database,
             contents,
             log,
             requests: Vec::new(),
+            alarms,
+            is_live,
             members: Vec::new(),
             quorums,
             problems,
@@ -109,16 +114,22 @@ impl Source {
                     .apply(entry)
                     .is_none()
                     .then(|| "it is an unknown change of the members".to_owned()),
-                wal::NORMAL if entry.index <= applied => None,
                 wal::NORMAL => match Logged::decode(&std::mem::take(&mut entry.data)) {
                     Ok(Logged::Nothing) => None,
                     Ok(Logged::Attributes(id, attributes)) => {
                         members.publish(id, attributes);
                         None
                     }
+                    // etcd 3.4 does not count these in its index, so its bucket may be ahead.
+                    Ok(Logged::Alarm(change)) => {
+                        change.apply(&mut self.alarms);
+                        None
+                    }
+                    _ if entry.index <= applied => None,
                     Ok(Logged::ClusterVersion(version)) => version_problem(&version),
                     Ok(Logged::Request(request)) => {
-                        self.requests.push((entry.index, request));
+                        let alarm = self.alarms.last().map(|alarm| alarm.kind);
+                        self.requests.push((entry.index, request, alarm));
                         None
                     }
                     Err(error) => Some(error.to_string()),
@@ -136,36 +147,27 @@ impl Source {
         self.log.end().1.max(self.contents.index.unwrap_or(0))
     }
 
-    /// Reads the history, and applies every later request. One that was not committed may be
-    /// applied too, as by any new leader. The inner error is a problem like those in `problems`.
-    pub(super) fn convert(
+    /// Reads the bucket `key`, and passes each version to `on_version`.
+    pub(super) fn read_keys(
         &mut self,
-        directory: &Directory,
+        on_version: impl FnMut(&KeyIndex, EntryRef<'_>),
+    ) -> Result<(), Error> {
+        with_tables(&self.database, self.is_live, |it| self.contents.read_keys(it, on_version))?;
+        let problems = self.contents.findings.problems();
+        self.problems.extend(problems.map(|it| format!("{}; change that in etcd", it.text())));
+        Ok(())
+    }
+
+    /// Applies every request that the database lacks. One that was not committed may be applied
+    /// too, as by any new leader. The inner error is a problem like those in `problems`.
+    pub(super) fn replay(
+        &mut self,
+        mut conversion: Conversion,
         ttl_min: Ttl,
     ) -> Result<Result<Conversion, String>, Error> {
-        let file = tempfile::tempfile_in(&directory.member);
-        let file = file.map_err(|error| Error::file("write to", &directory.member, &error))?;
-        let scratch = ValueFiles::scratch(file);
-        let read = with_tables(&self.database, false, |tables| {
-            match self.contents.read_history(tables, scratch) {
-                Err(HistoryError::Database(error)) => Err(error),
-                other => Ok(other),
-            }
-        });
-        let mut conversion = match read? {
-            Ok(conversion) => conversion,
-            Err(HistoryError::Conversion(ConversionError::Scratch(why))) => {
-                return Err(Error::Values(why));
-            }
-            Err(error) => {
-                return Ok(Err(format!(
-                    "{error}; run `etcdctl compact` with the current revision"
-                )));
-            }
-        };
         let version = self.contents.version.as_deref().and_then(contents::version_numbers);
-        let rules = Rules { is_current: version >= Some((3, 7)), ttl_min };
-        for (index, request) in self.requests.drain(..) {
+        for (index, request, alarm) in self.requests.drain(..) {
+            let rules = Rules { is_current: version >= Some((3, 7)), ttl_min, alarm };
             match request.apply(&mut conversion, rules) {
                 Ok(()) => {}
                 Err(ReplayError::Conversion(ConversionError::Scratch(why))) => {
@@ -174,6 +176,9 @@ impl Source {
                 Err(error) => return Ok(Err(replay_problem(index, &error))),
             }
         }
+        // kvctl refuses writes for as long as it lacks space, so it needs no alarm for that.
+        let kept = self.alarms.iter().filter(|alarm| alarm.kind != AlarmKind::NoSpace);
+        kept.for_each(|alarm| conversion.raise_alarm(*alarm));
         Ok(Ok(conversion))
     }
 }
@@ -183,8 +188,12 @@ fn replay_problem(index: u64, error: &dyn std::fmt::Display) -> String {
 }
 
 /// The database has no v2 keys. They exist only in the last snapshot and in the log after it.
-fn v2_problem(v2_store: V2Store, log: &Log, version: Option<&str>) -> Option<String> {
-    let mut keys = match v2_store.and_then(|json| V2Keys::from_json(&json)) {
+fn v2_problem(
+    saved: Result<Vec<SavedNode>, String>,
+    log: &Log,
+    version: Option<&str>,
+) -> Option<String> {
+    let mut keys = match saved.map(V2Keys::new) {
         Ok(keys) => keys,
         // From 3.6 on, etcd does not start with v2 keys.
         Err(_) if version.and_then(contents::version_numbers) >= Some((3, 6)) => return None,
@@ -205,7 +214,7 @@ fn damaged(path: &Path, what: &dyn std::fmt::Display) -> Error {
     Error::Damaged(path.to_owned(), what.to_string())
 }
 
-fn with_tables<T>(
+pub(super) fn with_tables<T>(
     (file, path): &(File, PathBuf),
     is_live: bool,
     read: impl FnOnce(&mut dyn Tables) -> Result<T, bolt::Error>,
@@ -223,9 +232,9 @@ fn read_log(directory: &Directory, applied: u64) -> Result<Log, Error> {
     // A running etcd purges old segments, so all are opened before any is read.
     let open = |path: &PathBuf| File::open(path).map_err(|error| damaged(path, &error));
     let files = segments.iter().map(open).collect::<Result<Vec<_>, _>>()?;
-    let mut reader = wal::Reader::new(applied).keeping(|data| V2Request::key_write(data).is_some());
+    let mut reader = wal::Reader::new(applied).keeping(Logged::is_outside_database);
     for (file, path) in files.into_iter().zip(&segments) {
-        let input = BufReader::with_capacity(1 << 20, file);
+        let input = BufReader::with_capacity(16 << 10, file);
         let read = reader.read_segment(input, Some(path) == segments.last());
         read.map_err(|error| damaged(path, &error))?;
     }

@@ -1,20 +1,23 @@
 //! The steps of a takeover at the start of a server.
 
+use std::collections::BTreeSet;
 use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Instant;
 
-use kvstore::config::FullConfig;
+use kvstore::config::{FullConfig, format_size};
 use kvstore::server::{Level, StandaloneTls};
 use tokio::task::LocalSet;
 
 use super::candidate::off_thread;
-use super::directory::Directory;
 use super::error::Error;
 use super::launch::{Flags, Identity, OnProgress, Options, Progress};
 use super::listeners::Ports;
 use super::messages::{Plan, Record};
 use super::peers::{self, Peers};
-use super::plan::OwnPlan;
+use super::plan::own_plan;
 use super::source::Lock;
+use super::states::States;
 use super::survey::Survey;
 use super::voter::Voter;
 use super::waiting;
@@ -37,21 +40,36 @@ pub fn finish(options: &Options) -> Result<Option<String>, Error> {
     if !record.is_installed {
         directory.write_record(&Record { is_installed: true, ..record.clone() })?;
     }
-    let removed = directory.remove_states(None);
+    let removed = directory.remove_converted();
     removed.map_err(|error| Error::file("write to", &directory.member, &error))?;
     Ok(serde_json::to_string(&record.report()).ok())
 }
 
-/// This member's own plan, which it no longer needs once it has accepted one, or why it has none.
-type Own = Result<Option<OwnPlan>, Error>;
+/// The result of the survey, or what an earlier process has stored.
+struct Surveyed {
+    record: Record,
+    /// This member's own plan, which it no longer needs once it has accepted one, or why it has none.
+    own: Result<Option<Plan>, Error>,
+    messages: Vec<(Level, String)>,
+    /// The names of etcd's users.
+    users: BTreeSet<String>,
+}
+
+/// Gives the disk space back if the takeover ends before the fence.
+struct Cleanup(Arc<States>);
+
+impl Drop for Cleanup {
+    fn drop(&mut self) {
+        self.0.abandon();
+    }
+}
 
 /// A member whose data has been surveyed. It holds etcd's lock.
 pub struct Takeover {
     options: Options,
+    states: Cleanup,
     _lock: Lock,
-    record: Record,
-    own: Own,
-    warnings: Vec<String>,
+    surveyed: Surveyed,
     has_lost_state: bool,
     config: FullConfig,
     tls: StandaloneTls,
@@ -65,105 +83,133 @@ impl Takeover {
         if lock.is_etcd_running {
             return Err(Error::InUse(directory.member));
         }
+        let is_shared = |record: &Record| record.members.len() > 1 && record.decided.is_none();
+        if stored.as_ref().is_some_and(is_shared) && options.forces_new_cluster {
+            return Err(Error::ForcedTooLate);
+        }
         let accepted = stored.as_ref().and_then(|record| record.acceptor.accepted());
         let removed = directory.remove_states(accepted.map(|plan| plan.id));
         removed.map_err(|error| Error::file("write to", &directory.member, &error))?;
-        let has_lost_state =
-            stored.as_ref().map_or(Ok(false), |it| has_lost_state(it, &directory))?;
-        let (record, own, warnings) = survey(options, flags, &lock, stored)?;
-        let identity = Identity::of(&record);
-        let configure =
-            || Ok((flags.configure(&identity)?, flags.load_tls(&identity, &options.data)?));
-        let (config, tls) = match (configure(), &own) {
+        let states = Cleanup(Arc::new(States::new(directory)));
+        let (has_lost_state, surveyed) = match stored {
+            Some(record) if record.acceptor.accepted().or(record.decided.as_ref()).is_some() => {
+                let (own, (messages, users)) = (Ok(None), Default::default());
+                let has_lost_state = has_lost_state(options, &record, &states.0)?;
+                (has_lost_state, Surveyed { record, own, messages, users })
+            }
+            _ => (false, survey((options, flags), &lock, &states.0, stored)?),
+        };
+        let (config, tls) = match (configure(options, flags, &surveyed.record), &surveyed.own) {
             (Err(_), Err(refusal)) => return Err(refusal.clone()),
             (configured, _) => configured?,
         };
         let options = options.clone();
-        Ok(Takeover { options, _lock: lock, record, own, warnings, has_lost_state, config, tls })
+        Ok(Takeover { options, states, _lock: lock, surveyed, has_lost_state, config, tls })
     }
 
     /// Who its server will be.
     #[must_use]
     pub fn identity(&self) -> Identity {
-        Identity::of(&self.record)
+        Identity::of(&self.surveyed.record)
     }
 
     /// Returns once the directory of the server exists. If the future is dropped before that, the
     /// takeover continues at the next start.
     pub async fn run(self, progress: OnProgress<'_>) -> Result<(), Error> {
-        let Takeover { options, _lock, record, own, warnings, has_lost_state, config, tls } = self;
-        warnings.iter().for_each(|text| progress(Progress::Log(Level::Warn, text)));
+        let Takeover { options, _lock, states, surveyed, has_lost_state, config, tls } = self;
+        let Surveyed { record, own, messages, users } = surveyed;
+        messages.iter().for_each(|(level, text)| progress(Progress::Log(*level, text)));
         let peers = Rc::new(Peers::new(&tls));
-        let ports = Ports::new(&options, config.server(&Identity::of(&record).id).ok(), tls);
-        let voter = Rc::new(Voter::new(options.directory(), record));
+        let ports =
+            Ports::new(&options, config.server(&Identity::of(&record).id).ok(), tls, &users);
+        let voter = Rc::new(Voter::new(options.directory(), Arc::clone(&states.0), record));
         let steps = async {
             let plan = match own {
                 Ok(own) => waiting::until_decided((&voter, &peers), own, &ports, progress).await?,
                 // The data of this member is not needed if the others have finished without it.
                 Err(refusal) => {
                     let record = voter.record().clone();
-                    let plan = peers::decision(&peers.probe_all(&record).await).ok_or(refusal)?;
-                    voter.learn(&plan).map(|()| plan)?
+                    peers::decision(&peers.probe_all(&record).await).ok_or(refusal)?
                 }
             };
-            let has_state = voter.accepted() == Some(plan.id) && !has_lost_state;
-            install((plan, has_state), &voter, &config, progress).await
+            voter.learn(&plan)?;
+            let accepted = voter.record().acceptor.accepted().cloned();
+            let accepted = accepted.filter(|it| it.id == plan.id && !has_lost_state);
+            install((plan, accepted), &voter, &config, progress).await
         };
         LocalSet::new().run_until(steps).await
     }
 }
 
+fn configure(
+    options: &Options,
+    flags: &dyn Flags,
+    record: &Record,
+) -> Result<(FullConfig, StandaloneTls), Error> {
+    let identity = Identity::of(record);
+    Ok((flags.configure(&identity)?, flags.load_tls(&identity, &options.data)?))
+}
+
 /// Whether the state of the accepted plan is damaged. Once a plan is decided, the member can
 /// receive the state from another one that has accepted it.
-fn has_lost_state(record: &Record, directory: &Directory) -> Result<bool, Error> {
+fn has_lost_state(options: &Options, record: &Record, states: &States) -> Result<bool, Error> {
     let Some(plan) = record.acceptor.accepted() else { return Ok(false) };
-    let Err(error) = plan.verify_state(directory) else { return Ok(false) };
-    let (path, why) = (directory.state(plan.id), error.to_string());
+    let Err(error) = states.verify(plan)? else {
+        return states.remove_outdated(Some(plan)).map(|()| false);
+    };
+    let directory = options.directory();
+    let path = if plan.has_checkpoints() { directory.values() } else { directory.state(plan.id) };
     match &record.decided {
         Some(decided) if !decided.quorums.is_met_by(&[record.me()].into()) => Ok(true),
-        Some(_) => Err(Error::LostOnlyState(path, why)),
-        None => Err(Error::LostState(path, why)),
+        Some(_) => Err(Error::LostOnlyState(path, error.to_string())),
+        None => Err(Error::LostState(path, error.to_string())),
     }
 }
 
-/// Also returns the warnings of the survey.
+/// `stored` is the record of a member that has promised, but has accepted nothing.
 fn survey(
-    options: &Options,
-    flags: &dyn Flags,
+    (options, flags): (&Options, &dyn Flags),
     lock: &Lock,
+    states: &States,
     stored: Option<Record>,
-) -> Result<(Record, Own, Vec<String>), Error> {
-    let is_shared = |record: &Record| record.members.len() > 1 && record.decided.is_none();
-    if stored.as_ref().is_some_and(is_shared) && options.forces_new_cluster {
-        return Err(Error::ForcedTooLate);
-    }
-    if let Some(record) =
-        stored.clone().filter(|it| it.acceptor.accepted().or(it.decided.as_ref()).is_some())
-    {
-        return Ok((record, Ok(None), Vec::new()));
-    }
+) -> Result<Surveyed, Error> {
+    let began = Instant::now();
     let mut survey = Survey::new(options, flags, lock)?;
-    let record = stored.unwrap_or_else(|| survey.record.clone());
-    let own = survey.verdict(&options.directory()).and_then(|()| {
-        if (record.acceptor.quorums(), &record.members)
-            != (&survey.source.quorums, &survey.record.members)
+    let open = || states.remove_outdated(None).and_then(|()| states.staging());
+    survey.read_keys(survey.may_convert().then(open).transpose()?)?;
+    let mut messages = Vec::from_iter(survey.warnings().into_iter().map(|it| (Level::Warn, it)));
+    let mut record = stored.unwrap_or_else(|| survey.record.clone());
+    let ids = |record: &Record| Vec::from_iter(record.members.iter().map(|peer| peer.id));
+    let own = survey.verdict().and_then(|()| {
+        if (record.acceptor.quorums(), ids(&record))
+            != (&survey.source.quorums, ids(&survey.record))
         {
             return Err(Error::MembersChanged);
         }
-        let plan = |it| OwnPlan::new(&survey.source, &record, it, options.peers_have_tls);
-        survey.conversion.take().map(plan).transpose()
+        // An earlier release may have stored outdated names and URLs.
+        record.members.clone_from(&survey.record.members);
+        let Some(conversion) = survey.conversion.take() else { return Ok(None) };
+        let (plan, store) = own_plan(&survey.source, (&record, &survey.reserved), conversion)?;
+        states.set_own(plan.clone(), store);
+        let bytes = [survey.source.contents.keys.version_bytes, survey.reused_bytes];
+        let ([all, reused], took) = (bytes.map(format_size), began.elapsed());
+        messages
+            .push((Level::Info, format!("converted {all} in {took:.1?}; {reused} were prepared")));
+        Ok(Some(plan))
     });
-    Ok((record, own, survey.warnings()))
+    let users =
+        survey.source.contents.state.auth().users().map(|it| it.name().to_owned()).collect();
+    Ok(Surveyed { record, own, messages, users })
 }
 
 async fn install(
-    (plan, has_state): (Plan, bool),
+    (plan, accepted): (Plan, Option<Plan>),
     voter: &Voter,
     config: &FullConfig,
     progress: OnProgress<'_>,
 ) -> Result<(), Error> {
-    let (record, directory, config) =
-        (voter.record().clone(), voter.directory.clone(), config.clone());
+    let (record, directory) = (voter.record().clone(), voter.directory.clone());
+    let (states, config) = (Arc::clone(&voter.states), config.clone());
     let message = format!(
         "etcd's cluster continues after its entry {}; etcd's files are in {}, and can be deleted \
          once all members are ready",
@@ -172,7 +218,7 @@ async fn install(
     );
     off_thread(move || {
         directory.retire_log().map_err(|error| Error::file("move", &directory.wal(), &error))?;
-        plan.install((plan.admitted(&record)?, has_state), &directory, &config)
+        states.install((&plan, plan.admitted(&record)?), accepted.as_ref(), &config)
     })
     .await?;
     progress(Progress::Log(Level::Info, &message));

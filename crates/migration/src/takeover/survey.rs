@@ -1,50 +1,57 @@
-//! Finds every reason to refuse a takeover, before anything is changed.
+//! Finds every reason to refuse a takeover, before etcd's files are changed.
 
-use std::path::Path;
-
-use kvstore::config::Url;
-use kvstore::config::format_size as size;
+use kvstore::config::{Url, format_size as size};
 use kvstore::escape::visible_short;
-use kvstore::store::Conversion;
+use kvstore::server::Staging;
+use kvstore::store::{AlarmKind, Conversion, ConversionError};
 use raft::takeover::{Acceptor, LogEnd, Quorums};
 
-use super::directory::Directory;
+use super::directory::{Directory, SpaceWatch, free_disk_bytes};
 use super::error::Error;
 use super::launch::{Flags, Identity, Options};
 use super::messages::{Origin, Peer, Record};
 use super::source::{DRAIN, Lock, Source};
-use crate::database::contents::{Member, SERVER_BYTES};
+use crate::database::{Member, SERVER_BYTES};
 
 /// The amount of a resource that is needed, and the amount that there is if that is known.
 pub(super) type Need = (u64, Option<u64>);
 
 /// A member's data, checked against its flags and its machine.
-pub(super) struct Survey {
+pub(super) struct Survey<'a> {
+    options: &'a Options,
     pub(super) source: Source,
     pub(super) record: Record,
-    /// `None` if etcd is running, or if there is a problem.
+    /// The members that were added, and have never started.
+    pub(super) reserved: Vec<Peer>,
+    /// It exists once the keys were read, unless etcd is running or there is a problem.
     pub(super) conversion: Option<Conversion>,
+    /// The size of the values that a preparation has supplied.
+    pub(super) reused_bytes: u64,
     pub(super) memory: Need,
     pub(super) disk: Need,
+    /// `--quota-backend-bytes`.
+    quota: Option<u64>,
     /// The quota, if the keys fit into it but their history does not.
     exceeded_quota: Option<u64>,
 }
 
-impl Survey {
-    pub(super) fn new(options: &Options, flags: &dyn Flags, lock: &Lock) -> Result<Survey, Error> {
-        let directory = &options.directory();
-        let mut source = Source::read(directory, lock)?;
+impl<'a> Survey<'a> {
+    /// Checks everything except the keys, which takes little time.
+    pub(super) fn new(options: &'a Options, flags: &dyn Flags, lock: &Lock) -> Result<Self, Error> {
+        let directory = options.directory();
+        let mut source = Source::read(&directory, lock)?;
         let me = source.log.metadata.member;
         if options.forces_new_cluster {
             source.members.retain(|member| member.id == me);
             source.members.iter_mut().for_each(|member| member.is_learner = false);
             source.quorums = Quorums(vec![[me].into()]);
         }
-        let has_tls = options.peers_have_tls;
-        let peers = source.members.iter().map(|member| peer(member, has_tls));
-        let peers = Vec::from_iter(
-            peers.filter_map(|it| it.map_err(|problem| source.problems.push(problem)).ok()),
-        );
+        let unnamed = source.members.iter_mut().filter(|it| it.id == me && it.name.is_empty());
+        unnamed.for_each(|member| member.name.clone_from(&options.name));
+        let peers = source.members.iter().map(|member| peer(member, options.peers_have_tls));
+        let (reserved, members) = peers
+            .filter_map(|it| it.map_err(|problem| source.problems.push(problem)).ok())
+            .partition(|peer| peer.name.is_empty());
         let (term, index) = source.log.end();
         let committed = source.log.state.commit.max(source.contents.index.unwrap_or(0));
         let record = Record {
@@ -53,38 +60,34 @@ impl Survey {
                 cluster: source.log.metadata.cluster,
                 restored: (term < 2).then_some(0),
             },
-            members: peers,
+            members,
             committed: LogEnd { term: source.log.term_through(committed), index: committed },
             acceptor: Acceptor::new(me, LogEnd { term, index }, source.quorums.clone()),
             decided: None,
             is_installed: false,
         };
-        let keys = &source.contents.keys;
-        let memory = (source.contents.memory_bytes(), crate::memory::limit_bytes());
-        // The state is on the disk twice while it is installed.
-        let disk = (SERVER_BYTES + 2 * keys.version_bytes, free_disk_bytes(&directory.member));
-        let mut survey =
-            Survey { source, record, conversion: None, memory, disk, exceeded_quota: None };
-        survey.check_flags(flags);
-        survey.check_machine(directory, lock);
-        if survey.source.problems.is_empty() && !lock.is_etcd_running {
-            match survey.source.convert(directory, options.ttl_min)? {
-                Ok(conversion) => {
-                    if let Some(digest) = &mut survey.record.origin.restored {
-                        let hash = conversion.store().try_hash();
-                        *digest = hash.map_err(|it| Error::Values(it.to_string()))?;
-                    }
-                    survey.conversion = Some(conversion);
-                }
-                Err(problem) => survey.source.problems.push(problem),
-            }
-        }
+        let (memory, disk) =
+            ((0, crate::memory::limit_bytes()), (0, free_disk_bytes(&directory.member)));
+        let (conversion, reused_bytes, quota, exceeded_quota) = Default::default();
+        let mut survey = Survey {
+            options,
+            source,
+            record,
+            reserved,
+            conversion,
+            reused_bytes,
+            memory,
+            disk,
+            quota,
+            exceeded_quota,
+        };
+        survey.check_member(flags);
+        survey.check_directory(&directory, lock);
         Ok(survey)
     }
 
-    fn check_flags(&mut self, flags: &dyn Flags) {
-        let Survey { source, record, exceeded_quota, .. } = self;
-        let Source { members, problems, contents, .. } = source;
+    fn check_member(&mut self, flags: &dyn Flags) {
+        let Survey { source: Source { members, problems, alarms, .. }, record, .. } = self;
         if record.members.iter().all(|peer| peer.id != record.me()) {
             if members.iter().all(|member| member.id != record.me()) {
                 problems.push(format!(
@@ -94,35 +97,27 @@ impl Survey {
             }
             return;
         }
+        let is_alone = record.acceptor.quorums().is_met_by(&[record.me()].into());
+        if !is_alone
+            && alarms.iter().any(|it| (it.kind, it.member) == (AlarmKind::Corrupt, record.me()))
+        {
+            problems.push(
+                "a CORRUPT alarm names this member, so its data must not become that of the \
+                 cluster; replace etcd on the other members first, or run `etcdctl alarm disarm`"
+                    .to_owned(),
+            );
+        }
         let identity = Identity::of(record);
         let checked = flags.configure(&identity).and_then(|config| {
-            let quota = config.history.quota_bytes;
-            if contents.check_quota(quota) {
-                *exceeded_quota = contents.quota_exceeded_by_history(quota);
-            } else {
-                let what = "the current keys fill the quota; raise --quota-backend-bytes";
-                problems.push(what.to_owned());
-            }
+            self.quota = config.history.quota_bytes;
             flags.check_certificates(&identity)
         });
-        problems.extend(checked.err().map(|failure| failure.to_string().replace('\n', ";")));
+        problems.extend(checked.err().map(|error| error.to_string().replace('\n', ";")));
     }
 
-    fn check_machine(&mut self, directory: &Directory, lock: &Lock) {
+    fn check_directory(&mut self, directory: &Directory, lock: &Lock) {
         let log = (SERVER_BYTES, directory.wal_dir.as_deref().and_then(free_disk_bytes));
-        let or_compact = "add some, or run `etcdctl compact`";
-        for (resource, (needed, found), remedy) in [
-            ("memory", self.memory, or_compact),
-            ("free disk space", self.disk, or_compact),
-            ("free disk space in --wal-dir", log, "add some"),
-        ] {
-            if let Some(found) = found.filter(|found| *found < needed) {
-                let (needed, found) = (size(needed), size(found));
-                self.source.problems.push(format!(
-                    "the data needs {needed} of {resource}, and there is {found}; {remedy}"
-                ));
-            }
-        }
+        self.require("free disk space in --wal-dir", log, "add some");
         // A check changes nothing next to a running etcd.
         let fence =
             if lock.is_etcd_running { directory.check_fence() } else { directory.try_fence() };
@@ -133,6 +128,96 @@ impl Survey {
                  permissions and its file system"
             ));
         }
+    }
+
+    fn require(&mut self, resource: &str, (needed, found): Need, remedy: &str) {
+        if let Some(found) = found.filter(|found| *found < needed) {
+            let (needed, found) = (size(needed), size(found));
+            let problem = format!("the data needs {needed} of {resource}, and there is {found}");
+            self.source.problems.push(format!("{problem}; {remedy}"));
+        }
+    }
+
+    /// Whether nothing speaks against converting the keys.
+    pub(super) fn may_convert(&self) -> bool {
+        self.source.problems.is_empty() && self.disk.1.is_none_or(|free| free >= SERVER_BYTES)
+    }
+
+    /// Checks the keys in one pass. With `staging`, it also converts them.
+    pub(super) fn read_keys(&mut self, staging: Option<&Staging>) -> Result<(), Error> {
+        let directory = self.options.directory();
+        let converted = match staging {
+            Some(staging) => self.import(staging)?,
+            None => self.source.read_keys(|_, _| {}).map(|()| None)?,
+        };
+        let contents = &mut self.source.contents;
+        if contents.check_quota(self.quota) {
+            self.exceeded_quota = contents.quota_exceeded_by_history(self.quota);
+        }
+        let (keys, now_free) = (&contents.keys, free_disk_bytes(&directory.member));
+        let value_bytes = match (&converted, self.disk.1.zip(now_free)) {
+            (Some(Ok(_)), Some((before, after))) => before.saturating_sub(after),
+            _ if staging.is_some() => keys.version_bytes,
+            _ => keys.version_bytes.saturating_sub(directory.staged_bytes()),
+        };
+        // A member may have its own checkpoint and that of another one.
+        self.disk.0 = SERVER_BYTES + value_bytes + 2 * keys.checkpoint_bytes();
+        self.memory.0 = keys.memory_bytes();
+        let remedy = "add some, or run `etcdctl compact`";
+        self.require("memory", self.memory, remedy);
+        self.require("free disk space", self.disk, remedy);
+        let problem = match converted {
+            _ if !self.source.problems.is_empty() => None,
+            Some(Ok(conversion)) => self.complete(conversion)?,
+            Some(Err(ConversionError::Scratch(why))) => return Err(Error::Values(why)),
+            Some(Err(error)) => {
+                Some(format!("{error}; run `etcdctl compact` with the current revision"))
+            }
+            None => staging.map(|_| format!("there is too little free disk space; {remedy}")),
+        };
+        self.source.problems.extend(problem);
+        Ok(())
+    }
+
+    /// Returns `None` if the conversion was given up before it exhausted the memory or the disk.
+    fn import(
+        &mut self,
+        staging: &Staging,
+    ) -> Result<Option<Result<Conversion, ConversionError>>, Error> {
+        let history = staging.begin(self.source.contents.begin_history());
+        let mut history = Some(Ok(history.map_err(Error::system)?));
+        let mut space = SpaceWatch::new(&self.options.directory(), SERVER_BYTES);
+        let memory_bytes_max = self.memory.1.unwrap_or(u64::MAX);
+        self.source.read_keys(|keys, version| {
+            if let Some(Ok(import)) = &mut history {
+                if keys.memory_bytes() > memory_bytes_max || space.is_short(keys.version_bytes) {
+                    history = None;
+                } else if let Err(error) = import.add(version) {
+                    history = Some(Err(error));
+                }
+            }
+        })?;
+        let finish = |history: Result<_, _>| {
+            let (conversion, reused_bytes) = staging.finish(history?)?;
+            self.reused_bytes = reused_bytes;
+            Ok(conversion)
+        };
+        Ok(history.map(finish))
+    }
+
+    /// Replays the end of the log. Returns the problem that has prevented that.
+    fn complete(&mut self, conversion: Conversion) -> Result<Option<String>, Error> {
+        let conversion = match self.source.replay(conversion, self.options.ttl_min)? {
+            Ok(conversion) => conversion,
+            Err(problem) => return Ok(Some(problem)),
+        };
+        // The digest reads all values, and only other members need it.
+        let has_others = self.record.members.len() > 1;
+        if let Some(digest) = self.record.origin.restored.as_mut().filter(|_| has_others) {
+            *digest = conversion.store().try_hash().map_err(|it| Error::Values(it.to_string()))?;
+        }
+        self.conversion = Some(conversion);
+        Ok(None)
     }
 
     /// What the takeover changes in the data, or the operator must know about the rollout.
@@ -146,7 +231,15 @@ impl Survey {
                 size(quota)
             )
         }));
-        let voters = self.record.members.iter().filter(|peer| !peer.is_learner).count();
+        if self.source.alarms.iter().any(|alarm| alarm.kind == AlarmKind::NoSpace) {
+            warnings.push(
+                "the NOSPACE alarm ends with the takeover; kvctl refuses writes only while the \
+                 current keys fill the quota or the disk"
+                    .to_owned(),
+            );
+        }
+        let all = self.record.members.iter().chain(&self.reserved);
+        let voters = all.filter(|peer| !peer.is_learner).count();
         if voters % 2 == 0 {
             warnings.push(format!(
                 "the cluster is unavailable while exactly {} of its {voters} voters run kvctl; \
@@ -154,38 +247,34 @@ impl Survey {
                 voters / 2
             ));
         }
+        warnings.extend(self.reserved.iter().filter(|peer| !peer.is_learner).map(|peer| {
+            format!(
+                "the voter {0:x} has never started, but counts toward the majority; unless you \
+                 still need it, run `etcdctl member remove {0:x}` first",
+                peer.id
+            )
+        }));
         warnings
     }
 
     /// Fails with all problems.
-    pub(super) fn verdict(&self, directory: &Directory) -> Result<(), Error> {
+    pub(super) fn verdict(&self) -> Result<(), Error> {
         match self.source.problems.as_slice() {
             [] => Ok(()),
-            problems => Err(Error::Refused(directory.member.clone(), problems.to_vec())),
+            problems => Err(Error::Refused(self.options.directory().member, problems.to_vec())),
         }
     }
 }
 
+/// Its address is that of a URL with this member's scheme, if it has one.
 fn peer(member: &Member, has_tls: bool) -> Result<Peer, String> {
     let Member { id, name, peer_urls, client_urls, is_learner } = member.clone();
-    if name.is_empty() {
-        return Err(format!(
-            "member {id:x} was added but has not started; start it, or run `etcdctl member remove \
-             {id:x}`"
-        ));
-    }
-    let urls = Url::parse_peers(&peer_urls);
-    let url = urls.filter(|url| url.has_tls == has_tls).min_by_key(Url::rank).ok_or_else(|| {
-        let name = visible_short(name.as_bytes());
-        let scheme = if has_tls { "https" } else { "http" };
+    let url = Url::parse_peers(&peer_urls).min_by_key(|url| (url.has_tls != has_tls, url.rank()));
+    let url = url.ok_or_else(|| {
         format!(
-            "{name} has no {scheme} peer URL, as this member has; use `etcdctl member update` to \
-             give all members one scheme"
+            "{} has no valid peer URL; run `etcdctl member update {id:x} --peer-urls URL`",
+            visible_short(name.as_bytes())
         )
     })?;
     Ok(Peer { id, name, address: url.address, peer_urls, client_urls, is_learner })
-}
-
-fn free_disk_bytes(path: &Path) -> Option<u64> {
-    rustix::fs::statvfs(path).ok().map(|it| it.f_bavail.saturating_mul(it.f_frsize))
 }

@@ -19,6 +19,7 @@ fn a_member_is_not_fenced_for_a_plan_after_which_etcd_has_continued() {
 
     use super::directory::Directory;
     use super::messages::{self, Call, Origin, Request};
+    use super::states::States;
     use super::voter::Voter;
 
     let end = |term, index| LogEnd { term, index };
@@ -38,7 +39,8 @@ fn a_member_is_not_fenced_for_a_plan_after_which_etcd_has_continued() {
         };
         let mut candidate = Acceptor::<messages::Plan>::new(1, end(4, 200), quorums.clone());
         let campaign = candidate.campaign(&[record.acceptor.status()]).unwrap();
-        let voter = Voter::new(Directory::new(data.path(), None), record);
+        let directory = Directory::new(data.path(), None);
+        let voter = Voter::new(directory.clone(), States::new(directory).into(), record);
         let request = Request::Prepare(campaign.ballot, campaign.rank, Some(planned));
         let vote = voter.respond(Call { origin, to: 2, request }).unwrap();
         assert_eq!((vote.is_granted, voter.directory.is_fenced()), (is_granted, is_granted));

@@ -42,33 +42,42 @@ struct SavedStore {
 
 #[derive(Deserialize)]
 #[serde(rename_all = "PascalCase")]
-struct SavedNode {
-    path: String,
-    value: String,
+pub(super) struct SavedNode {
+    pub(super) path: String,
+    pub(super) value: String,
     expire_time: String,
     /// `None` for a key.
     children: Option<BTreeMap<String, SavedNode>>,
 }
 
+/// The keys of the v2 store in a snapshot, which include etcd's own.
+pub(super) fn saved_keys(json: &[u8]) -> Result<Vec<SavedNode>, String> {
+    if json.is_empty() {
+        return Ok(Vec::new());
+    }
+    let saved: SavedStore = serde_json::from_slice(json)
+        .map_err(|error| format!("its last snapshot cannot be decoded: {error}"))?;
+    let (mut nodes, mut keys) = (vec![saved.root], Vec::new());
+    while let Some(mut node) = nodes.pop() {
+        match node.children.take() {
+            Some(children) => nodes.extend(children.into_values()),
+            None => keys.push(node),
+        }
+    }
+    Ok(keys)
+}
+
 impl V2Keys {
-    /// Reads the v2 store of a snapshot.
-    pub(super) fn from_json(json: &[u8]) -> Result<V2Keys, String> {
-        let mut keys = V2Keys::default();
-        if json.is_empty() {
-            return Ok(keys);
-        }
-        let saved: SavedStore = serde_json::from_slice(json)
-            .map_err(|error| format!("its last snapshot cannot be decoded: {error}"))?;
-        let mut nodes = vec![saved.root];
-        while let Some(SavedNode { path, value, expire_time, children }) = nodes.pop() {
-            if children.is_none() && path.starts_with(ROOT) {
-                let time_ns = expire_time.parse().map_or(0, jiff::Timestamp::as_nanosecond);
-                let key = Key { value: Some(value.into()), expiration_ns: expiration(time_ns) };
-                keys.0.insert(path.into_bytes(), key);
-            }
-            nodes.extend(children.into_iter().flat_map(BTreeMap::into_values));
-        }
-        Ok(keys)
+    /// The keys of clients among those of a snapshot.
+    pub(super) fn new(saved: Vec<SavedNode>) -> V2Keys {
+        let key = |SavedNode { path, value, expire_time, .. }| {
+            let time_ns = expire_time.parse().map_or(0, jiff::Timestamp::as_nanosecond);
+            (
+                path.into_bytes(),
+                Key { value: Some(value.into()), expiration_ns: expiration(time_ns) },
+            )
+        };
+        V2Keys(saved.into_iter().filter(|it| it.path.starts_with(ROOT)).map(key).collect())
     }
 
     /// Applies a [write of keys](V2Request::key_write), which may have failed in etcd.
@@ -258,7 +267,7 @@ mod tests {
 
     #[test]
     fn the_keys_of_a_snapshot_can_be_deleted_or_expire() {
-        let keys = |time| V2Keys::from_json(saved(time).as_bytes()).unwrap();
+        let keys = |time| V2Keys::new(saved_keys(saved(time).as_bytes()).unwrap());
         assert!(has_keys_after(keys("0001-01-01T00:00:00Z"), ""));
         assert!(has_keys_after(keys("2100-01-01T00:00:00.5+01:00"), ""));
         assert!(!has_keys_after(keys("2020-01-01T00:00:00.5+01:00"), ""));
@@ -270,7 +279,7 @@ mod tests {
         fn a_truncated_snapshot_is_an_error(end: prop::sample::Index) {
             let json = saved("0001-01-01T00:00:00Z");
             let end = 1 + end.index(json.len() - 1);
-            prop_assert!(V2Keys::from_json(&json.as_bytes()[..end]).is_err());
+            prop_assert!(saved_keys(&json.as_bytes()[..end]).is_err());
         }
     }
 }

@@ -2,18 +2,21 @@
 
 use std::cell::{Cell, Ref, RefCell};
 use std::fs;
+use std::sync::Arc;
 
 use tokio::sync::Notify;
 
 use super::directory::Directory;
 use super::error::Error;
 use super::messages::{Call, Checksum, Plan, Record, Request, Vote};
+use super::states::States;
 
 pub(super) struct Voter {
     pub(super) directory: Directory,
+    pub(super) states: Arc<States>,
     record: RefCell<Record>,
     is_fenced: Cell<bool>,
-    /// The plan whose state has arrived last, and the checksum of that file.
+    /// The plan whose self-contained state has arrived last, and the checksum of that file.
     received: Cell<Option<(u64, Checksum)>>,
     /// Why the record could not be written. The member then stops.
     failure: RefCell<Option<Error>>,
@@ -22,10 +25,11 @@ pub(super) struct Voter {
 }
 
 impl Voter {
-    pub(super) fn new(directory: Directory, record: Record) -> Voter {
+    pub(super) fn new(directory: Directory, states: Arc<States>, record: Record) -> Voter {
         let (received, failure, changed) = Default::default();
         let is_fenced = Cell::new(directory.is_fenced());
-        Voter { directory, record: RefCell::new(record), is_fenced, received, failure, changed }
+        let record = RefCell::new(record);
+        Voter { directory, states, record, is_fenced, received, failure, changed }
     }
 
     pub(super) fn record(&self) -> Ref<'_, Record> {
@@ -94,11 +98,15 @@ impl Voter {
             }
             Request::Accept(ballot, plan) => {
                 let has_state = self.accepted() == Some(plan.id)
-                    || self.received.get() == Some((plan.id, plan.state));
+                    || match plan.has_checkpoints() {
+                        true => self.states.has_checkpoint(&plan),
+                        false => self.received.get() == Some((plan.id, plan.state)),
+                    };
                 self.update(|it| (has_state && it.acceptor.accept(ballot, plan)).then_some(()))?
             }
             Request::Decided(plan) => Some(self.learn(&plan)?),
         };
-        Ok(Vote { is_granted: granted.is_some(), accepted: self.accepted() })
+        let values_through = Some(self.states.values_through());
+        Ok(Vote { is_granted: granted.is_some(), accepted: self.accepted(), values_through })
     }
 }

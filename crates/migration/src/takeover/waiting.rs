@@ -8,7 +8,7 @@ use std::time::Duration;
 use kvstore::escape::visible_short;
 use kvstore::server::Level;
 use raft::takeover::MemberId;
-use tokio::task::spawn_local;
+use tokio::task::{spawn_blocking, spawn_local};
 use tokio::time::sleep;
 
 use super::candidate::Candidate;
@@ -17,7 +17,6 @@ use super::launch::{OnProgress, Progress};
 use super::listeners::Ports;
 use super::messages::{Peer, Plan};
 use super::peers::{OUTDATED, Peers, Seen, decision};
-use super::plan::OwnPlan;
 use super::voter::Voter;
 
 const PROBE_INTERVAL: Duration = Duration::from_millis(200);
@@ -25,13 +24,13 @@ const RETRY_DELAY: Duration = Duration::from_millis(500);
 
 pub(super) async fn until_decided(
     (voter, peers): (&Rc<Voter>, &Rc<Peers>),
-    own: Option<OwnPlan>,
+    own: Option<Plan>,
     ports: &Ports,
     progress: OnProgress<'_>,
 ) -> Result<Plan, Error> {
     let mut relays = ports.serve(voter, peers).await?;
-    let (mut own, mut probed, mut reported) = (own.map(Arc::new), BTreeSet::new(), String::new());
-    let mut was_ready = false;
+    let (mut probed, mut reported) = (BTreeSet::new(), String::new());
+    let (mut was_ready, mut is_unloaded) = (false, false);
     loop {
         voter.check()?;
         let learned = decision(peers.seen.borrow().values());
@@ -42,7 +41,6 @@ pub(super) async fn until_decided(
         if voter.is_fenced() {
             relays.abort_all();
         }
-        own.take_if(|_| voter.accepted().is_some());
         for peer in others(voter).into_iter().filter(|peer| probed.insert(peer.id)) {
             spawn_local(follow_health(peer.clone(), Rc::clone(voter), Rc::clone(peers)));
             spawn_local(follow(peer, Rc::clone(voter), Rc::clone(peers)));
@@ -73,6 +71,11 @@ pub(super) async fn until_decided(
         }
         let text = describe(voter, peers, has_conflict);
         if is_complete && is_health_known(voter, peers) {
+            if !std::mem::replace(&mut is_unloaded, true) {
+                // If this fails, it is repeated and reported when the checkpoint is needed.
+                let states = Arc::clone(&voter.states);
+                spawn_blocking(move || states.unload());
+            }
             if text != reported {
                 progress(Progress::Log(Level::Warn, &text));
                 reported = text;

@@ -8,7 +8,7 @@
 
 use super::Replica;
 use super::job::JobKind;
-use crate::node::SnapshotId;
+use crate::node::{Index, SnapshotId};
 use crate::state_machine::StateMachine;
 use crate::storage::LogStore;
 
@@ -247,6 +247,10 @@ impl<M: StateMachine> Replica<M> {
 
     /// Removes snapshots that a follower has finished fetching, or that a crash has left behind.
     fn remove_unneeded_snapshots(&mut self) {
+        // Attachments that are older than the first entry may be those of the leader's snapshot.
+        if self.node.status().last <= Index(1) {
+            return;
+        }
         self.node.replace_oversized_offers();
         let needed = self.node.needed_snapshots();
         let Some(reclaim) = &mut self.snapshots.reclaim else { return };

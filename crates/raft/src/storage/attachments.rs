@@ -22,7 +22,7 @@ use super::reserved_space::{ReservedSpace, file_bytes_max};
 use super::snapshot_file::{StopFlag, to_size};
 use super::snapshot_store::SnapshotOptions;
 
-const EXTENSION: &str = ".data";
+pub(super) const EXTENSION: &str = ".data";
 const SET_ASIDE_EXTENSION: &str = ".damaged";
 
 /// An attachment is verified in reads of this size.
@@ -90,7 +90,7 @@ impl AttachmentId {
         AttachmentId { hash, bytes: content.len() as u64 }
     }
 
-    fn name(self, extension: &str) -> String {
+    pub(super) fn name(self, extension: &str) -> String {
         format!("{:032x}{extension}", u128::from_be_bytes(self.hash))
     }
 }

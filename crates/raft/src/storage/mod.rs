@@ -77,13 +77,17 @@ pub use quorum_loss::{
     check_restore_target, restore_snapshot, restore_snapshot_reserving,
 };
 #[doc(hidden)]
-pub use quorum_loss::{StreamedState, restore_loaded, restore_member, restore_streamed};
+pub use quorum_loss::{
+    StreamedState, restore_loaded, restore_member, restore_staged_member, restore_streamed,
+};
 pub use rollback_reports::{RollbackReport, RollbackReports};
 pub use snapshot_export::{
     CORRUPT_RANGES_MAX, CorruptRange, SnapshotFile, SnapshotMetadata, SnapshotWriter,
 };
 pub use snapshot_file::{SnapshotError, StateHasher, StopFlag};
 pub(crate) use snapshot_store::Lacking;
+#[doc(hidden)]
+pub use snapshot_store::staging::{LinkFile, StagedSnapshots};
 pub use snapshot_store::{SnapshotOptions, SnapshotStore};
 pub use startup::{SnapshotFindings, StartupState};
 pub use wal::{Disk, RealDisk};

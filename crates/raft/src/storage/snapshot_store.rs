@@ -31,6 +31,7 @@ use crate::state_machine::StateMachine;
 
 mod attached;
 mod parity;
+pub(super) mod staging;
 #[cfg(test)]
 mod tests;
 
@@ -270,7 +271,7 @@ impl SnapshotStore {
         test: impl FnOnce() -> io::Result<()>,
     ) -> Result<SnapshotId, SnapshotError> {
         let stored = Stored { position: point.position, origin: Origin::Own };
-        self.write_next(point, head, state, test, stored)
+        self.write_next(point, head, state, test, &stored.name())
             .map_err(|source| self.write_error(NEXT, source))
     }
 
@@ -294,14 +295,14 @@ impl SnapshotStore {
         head: Head<'_>,
         state: impl FnOnce(&mut dyn Write) -> io::Result<()>,
         test: impl FnOnce() -> io::Result<()>,
-        stored: Stored,
+        name: &str,
     ) -> io::Result<SnapshotId> {
         let _turn = self.reserved.lock();
         let (file, reserved) = self.open_reserved()?;
         let written = self.write_file(file, point, head, state).and_then(|id| {
             self.verify_next(id)?;
             test()?;
-            self.publish(NEXT, stored)?;
+            self.publish(NEXT, name)?;
             Ok(id)
         });
         if written.is_err() {
@@ -331,9 +332,9 @@ impl SnapshotStore {
         out.finish()
     }
 
-    fn publish(&self, temporary: &str, stored: Stored) -> io::Result<()> {
+    fn publish(&self, temporary: &str, name: &str) -> io::Result<()> {
         self.stop.check()?;
-        self.disk.rename(temporary, &stored.name())?;
+        self.disk.rename(temporary, name)?;
         uninterrupted(|| self.disk.sync())
     }
 
@@ -543,7 +544,7 @@ impl SnapshotStore {
             self.remove_if_there(&name).map_err(failed)?;
         }
         let restored = result?;
-        self.publish(&name, stored).map_err(failed)?;
+        self.publish(&name, &stored.name()).map_err(failed)?;
         Ok(restored)
     }
 

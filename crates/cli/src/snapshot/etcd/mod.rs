@@ -167,7 +167,7 @@ impl EtcdSnapshot {
             console.warn(&format!("only the current keys are restored, without history: {why}"));
             Ok(None)
         };
-        let needed = self.contents.memory_bytes();
+        let needed = self.contents.keys.memory_bytes();
         if migration::memory::limit_bytes().is_some_and(|limit| limit < needed) {
             return without(&format!("it needs {} of memory", size(needed)));
         }

@@ -97,6 +97,18 @@ pub(super) enum Body {
 #[derive(Message)]
 pub(super) struct Unread {}
 
+/// The fields of an entry whose effect is not reliably in the database.
+#[derive(PartialEq, Message)]
+pub(super) struct Outside {
+    /// A request of the v2 API, or its method.
+    #[prost(bytes = "bytes", optional, tag = "2")]
+    v2: Option<Bytes>,
+    #[prost(bytes = "bytes", optional, tag = "1301")]
+    attributes: Option<Bytes>,
+    #[prost(bytes = "bytes", optional, tag = "10")]
+    alarm: Option<Bytes>,
+}
+
 /// A request of the v2 API. Up to etcd 3.5 it is also a whole entry, and the form in which members
 /// publish their attributes.
 #[derive(Message)]

@@ -3,6 +3,7 @@
 //! A request that fails in etcd must fail here too, or all later revisions would shift. An entry
 //! whose result is not certain is an error, and is never skipped.
 
+mod alarms;
 mod entry;
 mod permissions;
 #[cfg(test)]
@@ -14,17 +15,18 @@ use base64::prelude::{BASE64_STANDARD, Engine};
 use bytes::Bytes;
 use kvstore::frontend::{hash_cost, hash_password};
 use kvstore::store::auth::{Auth, AuthChange, PasswordHash};
-use kvstore::store::{Conversion, ConversionError, LeaseId, Revision, Ttl};
+use kvstore::store::{AlarmKind, Conversion, ConversionError, LeaseId, Revision, Ttl};
 use kvstore::wire::auth::Secret;
 use prost::Message;
 
+pub use self::alarms::AlarmChange;
+use self::alarms::has_put;
 pub use self::entry::{Attributes, V2Request};
-use self::entry::{Body, Header, RaftRequest};
+use self::entry::{Body, Header, Outside, RaftRequest};
 use self::permissions::{Checks, Permissions};
 use super::kv::request::translate_txn;
-use crate::pb::etcdserverpb::alarm_request::AlarmAction;
 use crate::pb::etcdserverpb::request_op::Request as Op;
-use crate::pb::etcdserverpb::{self as pb, AlarmType, RequestOp, TxnRequest};
+use crate::pb::etcdserverpb::{self as pb, RequestOp, TxnRequest};
 
 /// etcd refuses a lease with a longer TTL.
 const TTL_SECONDS_MAX: i64 = 9_000_000_000;
@@ -35,9 +37,6 @@ pub enum ReplayError {
     /// It is no request of etcd 3.4 to 3.7.
     #[error("it is an unknown kind of request")]
     Unknown,
-    /// Later requests fail while the alarm is active.
-    #[error("it raises an alarm")]
-    Alarm,
     /// Releases of etcd have different results for it, or kvctl has another one.
     #[error("its result depends on the release of etcd")]
     Ambiguous,
@@ -53,6 +52,8 @@ pub struct Rules {
     pub is_current: bool,
     /// etcd raises a shorter TTL to this one.
     pub ttl_min: Ttl,
+    /// The most severe alarm that is active.
+    pub alarm: Option<AlarmKind>,
 }
 
 /// The contents of a normal entry.
@@ -64,6 +65,8 @@ pub enum Logged {
     Attributes(u64, Attributes),
     /// The version of the cluster changes, for example to `3.6.0`.
     ClusterVersion(String),
+    /// It raises or clears an alarm.
+    Alarm(AlarmChange),
     /// It may change the store.
     Request(Box<Request>),
 }
@@ -87,6 +90,14 @@ enum Change {
 }
 
 impl Logged {
+    /// Whether an entry matters although the database has applied it: it may publish attributes,
+    /// change an alarm, or write keys of the v2 API. This is much faster than decoding it.
+    #[must_use]
+    pub fn is_outside_database(data: &Bytes) -> bool {
+        // Field 10 of a whole v2 request is no message.
+        !Outside::decode(data.clone()).is_ok_and(|it| it == Outside::default())
+    }
+
     /// Decodes the data of an entry.
     ///
     /// # Errors
@@ -106,10 +117,8 @@ impl Logged {
             Body::MemberAttributes(it) => {
                 return Ok(Logged::Attributes(it.member, it.attributes.unwrap_or_default()));
             }
-            Body::Alarm(it)
-                if it.action() == AlarmAction::Activate && it.alarm() != AlarmType::None =>
-            {
-                return Err(ReplayError::Alarm);
+            Body::Alarm(it) => {
+                return Ok(AlarmChange::of(&it).map_or(Logged::Nothing, Logged::Alarm));
             }
             Body::Put(it) => Some(Change::Keys(Op::RequestPut(it))),
             Body::DeleteRange(it) => Some(Change::Keys(Op::RequestDeleteRange(it))),
@@ -194,7 +203,14 @@ impl Request {
         let permits = |checks| {
             self.is_permitted(&Permissions { store: to.store(), header: &self.header, checks })
         };
+        if self.is_refused_by_alarm(rules)? {
+            return Ok(());
+        }
         let is_permitted = permits(Checks::Current);
+        // Before 3.6, an alarm disables the checks until etcd restarts.
+        if !rules.is_current && rules.alarm.is_some() && !is_permitted {
+            return Err(ReplayError::Ambiguous);
+        }
         if !rules.is_current && permits(Checks::Fewest) != permits(Checks::Most) {
             return Err(ReplayError::Ambiguous);
         }
@@ -220,6 +236,21 @@ impl Request {
             }
         }
         Ok(())
+    }
+
+    fn is_refused_by_alarm(&self, rules: Rules) -> Result<bool, ReplayError> {
+        Ok(match (rules.alarm, &self.change) {
+            (None, _) | (_, Change::Auth(_) | Change::GrantPermission(_)) => false,
+            (Some(AlarmKind::Corrupt), _) | (_, Change::Grant(_)) => true,
+            (_, Change::Keys(operation)) => match has_put(operation, u32::MAX) {
+                // Earlier releases overlook the puts in nested transactions.
+                true if !rules.is_current && !has_put(operation, 1) => {
+                    return Err(ReplayError::Ambiguous);
+                }
+                is_refused => is_refused,
+            },
+            (_, Change::Compact(_) | Change::Revoke(_)) => false,
+        })
     }
 
     fn is_permitted(&self, permissions: &Permissions<'_>) -> bool {

@@ -6,8 +6,9 @@ use kvstore::store::{HistoryImport, ImportedState};
 use super::*;
 use crate::etcd::DeepTxn;
 use crate::pb::authpb;
+use crate::pb::etcdserverpb::alarm_request::AlarmAction;
 
-const OLD: Rules = Rules { is_current: false, ttl_min: Ttl(NonZeroU32::MIN) };
+const OLD: Rules = Rules { is_current: false, ttl_min: Ttl(NonZeroU32::MIN), alarm: None };
 const CURRENT: Rules = Rules { is_current: true, ..OLD };
 
 fn replay(
@@ -104,18 +105,37 @@ fn writes_of_v2_keys_are_recognized_in_both_encodings() {
 }
 
 #[test]
-fn unknown_requests_and_alarms_are_errors() {
+fn unknown_requests_are_errors() {
     let v2 = |method, path| v2_request(method, path).encode_to_vec();
     let alarm = pb::AlarmRequest { action: AlarmAction::Activate.into(), member_id: 1, alarm: 1 };
     let alarm = RaftRequest { header: None, body: Some(Body::Alarm(alarm)) }.encode_to_vec();
     for (data, error) in [
         (vec![0x62, 0], Some(ReplayError::Unknown)),
         (vec![0xff], Some(ReplayError::Unknown)),
-        (alarm, Some(ReplayError::Alarm)),
+        (alarm, None),
         (v2("PUT", "/1/key"), None),
         (v2("PUT", "/0/members/8e9e05c52164694d/attributes"), None),
         (v2("SYNC", ""), None),
     ] {
         assert_eq!(Logged::decode(&data.into()).err(), error);
     }
+}
+
+#[test]
+fn an_alarm_refuses_what_it_refuses_in_etcd() {
+    let mut store = HistoryImport::new(ImportedState::default(), None).finish().unwrap();
+    let mut keys_after = |body, rules: Rules, alarm| {
+        replay(&mut store, ("", 0), body, Rules { alarm, ..rules })
+            .map(|()| store.store().size().keys)
+    };
+    let delete =
+        || Body::DeleteRange(pb::DeleteRangeRequest { key: "a".into(), ..Default::default() });
+    let nested = || Body::Txn(DeepTxn(txn(Op::RequestTxn(txn(Op::RequestPut(put("b")))))));
+    let (no_space, corrupt) = (Some(AlarmKind::NoSpace), Some(AlarmKind::Corrupt));
+    assert_eq!(keys_after(Body::Put(put("a")), OLD, None), Ok(1));
+    assert_eq!(keys_after(Body::Put(put("b")), OLD, no_space), Ok(1));
+    assert_eq!(keys_after(nested(), CURRENT, no_space), Ok(1));
+    assert_eq!(keys_after(nested(), OLD, no_space), Err(ReplayError::Ambiguous));
+    assert_eq!(keys_after(delete(), OLD, corrupt), Ok(1));
+    assert_eq!(keys_after(delete(), OLD, no_space), Ok(0));
 }

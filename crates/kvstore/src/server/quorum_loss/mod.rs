@@ -6,6 +6,7 @@
 mod first_revision;
 mod new_cluster;
 mod restore;
+pub(super) mod staging;
 
 use std::fs;
 use std::io;

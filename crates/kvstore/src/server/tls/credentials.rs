@@ -95,12 +95,12 @@ impl Profile {
 #[derive(Debug)]
 pub(crate) struct Dialer {
     pub(crate) config: Arc<ClientConfig>,
-    identity: Identity,
+    pub(super) identity: Identity,
     verifier: Arc<PeerVerifier>,
 }
 
 impl Dialer {
-    fn new(
+    pub(super) fn new(
         paths: &ProfilePaths,
         files: &Files,
         protocol: &TlsProtocol,

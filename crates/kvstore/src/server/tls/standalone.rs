@@ -4,10 +4,13 @@ use std::net::IpAddr;
 use std::path::Path;
 use std::sync::Arc;
 
+use rustls::client::ResolvesClientCert;
 use rustls::pki_types::CertificateDer;
-use rustls::{ClientConfig, ServerConfig};
+use rustls::sign::CertifiedKey;
+use rustls::{ClientConfig, ServerConfig, SignatureScheme};
 
-use super::credentials::Purpose;
+use super::credentials::{Dialer, Purpose};
+use super::paths::ProfilePaths;
 use super::peer_names::PeerCertificate;
 use super::state::ServerTls;
 use crate::config::FullConfig;
@@ -19,6 +22,20 @@ use crate::server::net::source_address::source_address;
 pub struct StandaloneTls {
     tls: Option<ServerTls>,
     source: Option<IpAddr>,
+}
+
+/// Shows no certificate to a server that requests one.
+#[derive(Debug)]
+struct NoCertificate;
+
+impl ResolvesClientCert for NoCertificate {
+    fn resolve(&self, _: &[&[u8]], _: &[SignatureScheme]) -> Option<Arc<CertifiedKey>> {
+        None
+    }
+
+    fn has_certs(&self) -> bool {
+        false
+    }
 }
 
 impl StandaloneTls {
@@ -43,10 +60,10 @@ impl StandaloneTls {
         self.source
     }
 
-    /// `None` if peers use plaintext.
+    /// `None` if this server has no certificate for peers.
     #[must_use]
     pub fn for_dialing_peers(&self) -> Option<Arc<ClientConfig>> {
-        let tls = self.tls.as_ref().filter(|tls| tls.config.dials_peers_with_tls())?;
+        let tls = self.tls.as_ref()?;
         let mut config = ClientConfig::clone(&tls.credentials().dialer.as_ref()?.config);
         config.alpn_protocols = vec![b"http/1.1".to_vec()];
         Some(Arc::new(config))
@@ -62,6 +79,33 @@ impl StandaloneTls {
     #[must_use]
     pub fn for_metrics(&self) -> Option<Arc<ServerConfig>> {
         self.server_config(Purpose::Metrics)
+    }
+
+    /// For connections to the client port of another member, on behalf of a plaintext client.
+    ///
+    /// That client has shown no certificate, so it must not get the permissions of one. A
+    /// certificate of this server is used only if `is_user` rejects its common name.
+    #[must_use]
+    pub fn for_relaying(&self, is_user: impl Fn(&str) -> bool) -> Option<ClientConfig> {
+        let tls = self.tls.as_ref()?;
+        let (credentials, http) = (tls.credentials(), tls.paths.http.as_ref()?);
+        let dialer = |own: &ProfilePaths| {
+            let (identity, allowed) = (own.identity.clone(), Default::default());
+            let paths = ProfilePaths { identity, allowed, ..http.clone() };
+            Dialer::new(&paths, &credentials.files, &tls.paths.protocol, &tls.names).ok()
+        };
+        let is_usable = |dialer: &Dialer| {
+            let name = dialer.identity.info().map(|it| it.common_name.unwrap_or_default());
+            credentials.verify(Purpose::Http, dialer.identity.chain()).is_ok()
+                && (http.ca.is_none() || name.is_some_and(|name| !is_user(&name)))
+        };
+        let dialer =
+            [http].into_iter().chain(&tls.paths.dial).filter_map(dialer).find(is_usable)?;
+        let mut config = ClientConfig::clone(&dialer.config);
+        if http.ca.is_none() {
+            config.client_auth_cert_resolver = Arc::new(NoCertificate);
+        }
+        Some(config)
     }
 
     /// Whether the certificates of a peer are valid, and name its address `source` or the host of

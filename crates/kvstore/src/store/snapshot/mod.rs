@@ -83,7 +83,7 @@ use super::value::{LoadError, in_memory};
 use super::{Applied, FeatureLevel, LeaseId, PREFETCHED_MAX, SessionLimits, Store, StoreLimits};
 use crate::store::codec::{self, DecodeError};
 use crate::store::command::SessionId;
-use crate::value_files::CheckpointFiles;
+use crate::value_files::{CheckpointFiles, Reference};
 
 // The version of the records follows from the feature level.
 const BASE_VERSION: u16 = 1;
@@ -192,7 +192,7 @@ impl Store {
     /// Like [`records`](Self::records), and waits for stored values, except those in `files`.
     pub(crate) fn load_records<E>(
         &self,
-        files: Option<&CheckpointFiles>,
+        files: Option<References<'_>>,
         sink: impl FnMut(&[u8]) -> Result<(), E>,
         not_loaded: fn(LoadError) -> E,
     ) -> Result<(), E> {
@@ -265,8 +265,33 @@ impl Store {
     }
 }
 
-/// The files that a checkpoint refers to, and the error for a value that cannot be loaded.
-type Values<'a, E> = (Option<&'a CheckpointFiles>, fn(LoadError) -> E);
+/// The values that a checkpoint refers to instead of containing them.
+#[derive(Clone, Copy)]
+pub(crate) enum References<'a> {
+    /// Those in these files.
+    Files(&'a CheckpointFiles),
+    /// The large ones up to this revision, which the reader finds in a catalog of its own files.
+    /// Such a checkpoint is only sent, and never stored.
+    Through(Revision),
+}
+
+impl<'a> References<'a> {
+    fn header_sizes(self) -> &'a [u32] {
+        if let References::Files(files) = self { files.header_sizes() } else { &[] }
+    }
+
+    fn of(self, record: &Record) -> Option<Reference> {
+        let value = record.stored()?;
+        match self {
+            References::Files(files) => files.reference(value),
+            References::Through(revision) => (record.state().mod_revision <= revision)
+                .then(|| Reference::unplaced(value.length(), value.checksum())),
+        }
+    }
+}
+
+/// The values that a checkpoint refers to, and the error for a value that cannot be loaded.
+type Values<'a, E> = (Option<References<'a>>, fn(LoadError) -> E);
 
 /// A record whose value is still stored was preceded by a reference.
 fn shown(record: &Record) -> EntryRef<'_> {
@@ -344,7 +369,7 @@ impl<E, S: FnMut(&[u8]) -> Result<(), E>> RecordWriter<S> {
         record: &'r Record,
         (files, not_loaded): Values<'_, E>,
     ) -> Result<Cow<'r, Record>, E> {
-        match record.stored().zip(files).and_then(|(value, files)| files.reference(value)) {
+        match files.and_then(|files| files.of(record)) {
             Some(reference) => self.write(REFERENCE, &reference).map(|()| Cow::Borrowed(record)),
             None => record.load().map(LoadedRecord::into_record).map_err(not_loaded),
         }

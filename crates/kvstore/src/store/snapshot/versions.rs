@@ -1,7 +1,7 @@
 //! Makes the records of the versions in a snapshot. Their values are inline, or in value files.
 
 use super::{RECORD_BYTES_MAX, RestoreError};
-use crate::store::record::Record;
+use crate::store::record::{Record, catalog_name};
 use crate::store::{EntryRef, FeatureLevel};
 use crate::value_files::{Reference, RestoredFiles};
 
@@ -24,8 +24,8 @@ impl VersionLoader {
             return Ok(Record::new_in(files.map(RestoredFiles::values), entry, change));
         };
         let files = files.filter(|_| entry.value.is_empty() && entry.state.version > 0);
-        let value = files
-            .and_then(|it| it.resolve(Record::head(entry, change), reference, RECORD_BYTES_MAX));
+        let (head, name) = (Record::head(entry, change), |content| catalog_name(entry, content));
+        let value = files.and_then(|it| it.resolve(head, reference, RECORD_BYTES_MAX, name));
         value.map(Record::of_stored).ok_or(RestoreError::Contradiction("a reference is invalid"))
     }
 

@@ -178,7 +178,8 @@ impl Configuration {
         self.clone().with_reservations(Reservations { open, claimed: Vec::new(), voters_required })
     }
 
-    /// This configuration, whose members have the IDs that they had in another cluster.
+    /// This configuration, whose members have the IDs that they had in another cluster, and with the
+    /// places that were open there.
     ///
     /// # Errors
     /// An ID is 0 or is used twice, or a server is not a member.
@@ -186,8 +187,9 @@ impl Configuration {
     pub fn with_claimed_ids(
         &self,
         claimed: Vec<(Member, u64)>,
+        open: Vec<Reservation>,
     ) -> Result<Self, ConfigurationError> {
-        self.clone().with_reservations(Reservations { claimed, ..Reservations::NONE })
+        self.clone().with_reservations(Reservations { open, claimed, voters_required: 0 })
     }
 
     /// The change by which `member` takes the place that is reserved at `address`, if it may.

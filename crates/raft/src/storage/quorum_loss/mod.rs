@@ -35,6 +35,8 @@ mod target;
 use std::io;
 use std::sync::Arc;
 
+use surviving_state::{RecoverySource, SurvivingState};
+use target::{InitialState, RecoveryTarget, cluster_of_one, first_identity};
 use wal::Disk;
 
 use super::atomic_file::lock_data_dir;
@@ -49,13 +51,11 @@ use super::log_store::LogOptions;
 use crate::bootstrap::{ClusterId, InitialCluster};
 use crate::node::{Configuration, Incarnation, Member, NodeId, Position, Term};
 use crate::state_machine::StateMachine;
-use surviving_state::{RecoverySource, SurvivingState};
-use target::{InitialState, RecoveryTarget, cluster_of_one, first_identity};
 
 pub use error::QuorumLossError;
 pub use restore::{
     RestoreOptions, check_restore_target, restore_loaded, restore_member, restore_snapshot,
-    restore_snapshot_reserving, restore_streamed,
+    restore_snapshot_reserving, restore_staged_member, restore_streamed,
 };
 pub use target::{Gap, StreamedState};
 
@@ -357,7 +357,8 @@ impl OldServer {
         let skipped = gap.entries;
         let state = InitialState { machine, position, term, gap };
         let claimed = number.zip(self.member).map(|(number, old)| (server, number(&members, old)));
-        let alone = initial_cluster.configuration.with_claimed_ids(Vec::from_iter(claimed));
+        let alone =
+            initial_cluster.configuration.with_claimed_ids(Vec::from_iter(claimed), Vec::new());
         let alone = alone.map_err(QuorumLossError::from)?;
         let stage = target.write(&initial_cluster, alone, state, source.lock, source.options)?;
 

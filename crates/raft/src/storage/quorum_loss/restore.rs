@@ -18,6 +18,7 @@ use super::super::data_dir::{DataDirError, INITIAL_CLUSTER, LOCK, LOG, RESTORE_M
 use super::super::identity::{self, Identity, IdentityFile, Stage};
 use super::super::log_store::LogOptions;
 use super::super::snapshot_export::SnapshotFile;
+use super::super::snapshot_store::staging::{LinkFile, StagedSnapshots};
 use super::error::QuorumLossError;
 use super::target::{
     Gap, InitialState, RecoveryTarget, StreamedState, cluster_of_one, first_identity,
@@ -154,6 +155,21 @@ pub fn restore_member(
         }
         None => target.write_without_state(cluster, me, options),
     })
+}
+
+/// Like [`restore_member`], for the state in the staged snapshot of this name.
+///
+/// # Errors
+/// As for [`restore_streamed`].
+#[doc(hidden)]
+pub fn restore_staged_member(
+    disk: &Arc<dyn Disk>,
+    (cluster, me): (&InitialCluster, Member),
+    snapshot: (&StagedSnapshots, &str),
+    link: LinkFile<'_>,
+    options: &LogOptions,
+) -> Result<(), QuorumLossError> {
+    write_directory(disk, me, |target, _| target.link_staged(cluster, snapshot, link, options))
 }
 
 /// Restores a cluster of one server. `write` is the second step.

@@ -13,6 +13,7 @@ use super::super::identity::{Identity, Stage};
 use super::super::log_io::LogIo;
 use super::super::log_store::{LogError, LogOptions, LogStore, Preallocation, SnapshotBasis};
 use super::super::snapshot_store::SnapshotStore;
+use super::super::snapshot_store::staging::{LinkFile, StagedSnapshots};
 use super::super::unreadable_segments::UnreadableSegments;
 use super::error::QuorumLossError;
 use crate::bootstrap::InitialCluster;
@@ -167,7 +168,31 @@ impl RecoveryTarget {
         let disk = Arc::clone(&self.snapshots);
         let store = SnapshotStore::new(disk, Arc::clone(lock), options.snapshots);
         store.write_with(point, state.version, state.write)?;
+        self.write_log(initial_cluster, position, term, options)
+    }
 
+    /// Like [`write`](Self::write), for the staged snapshot of this name.
+    pub(super) fn link_staged(
+        &self,
+        initial_cluster: &InitialCluster,
+        (staged, name): (&StagedSnapshots, &str),
+        link: LinkFile<'_>,
+        options: &LogOptions,
+    ) -> Result<Stage, QuorumLossError> {
+        let linked = staged.link(name, link).and_then(|it| self.snapshots.sync().map(|()| it));
+        let failed = |source| DataDirError::Io { path: self.snapshots.path(""), source };
+        let position = linked.map_err(failed)?.position;
+        self.write_log(initial_cluster, position, position.term, options)
+    }
+
+    /// Writes a log that begins after the snapshot at `position`, and then the cluster.
+    fn write_log(
+        &self,
+        initial_cluster: &InitialCluster,
+        position: Position,
+        term: Term,
+        options: &LogOptions,
+    ) -> Result<Stage, QuorumLossError> {
         let mut options = options.clone();
         (options.preallocation, options.log_io) = (Preallocation::Inline, LogIo::Inline);
         let log_id = LogStore::begin(Arc::clone(&self.log), &options, term, None)?;
