@@ -78,9 +78,11 @@ type recipe struct {
 	without []string
 }
 
+func (r recipe) name() string { return fmt.Sprintf("%d.%d", r.seed, r.draw) }
+
 // flags returns the arguments that run this life again.
 func (r recipe) flags() string {
-	text := fmt.Sprintf("-seed %d -seeds 1 -draw %d", r.seed, r.draw)
+	text := "-only " + r.name()
 	if len(r.without) > 0 {
 		text += " -without " + strings.Join(r.without, ",")
 	}

@@ -6,6 +6,7 @@
 package main
 
 import (
+	"cmp"
 	"errors"
 	"flag"
 	"fmt"
@@ -29,8 +30,7 @@ const drawsMax = 8
 var (
 	firstSeed    = flag.Uint64("seed", 1, "the first seed")
 	seeds        = flag.Uint64("seeds", suite.Pick[uint64](7, 60), "the number of seeds")
-	only         = flag.String("only", "", "run these seeds instead, separated by commas")
-	firstDraw    = flag.Uint64("draw", 0, "skip this many lives of each seed")
+	only         = flag.String("only", "", "run these lives instead: SEED[.DRAW], separated by commas")
 	without      = flag.String("without", "", "leave out these features and events, separated by commas")
 	shouldShrink = flag.Bool("shrink", false, "reduce each failing life to the parts that it needs to fail")
 	jobs         = flag.Int("jobs", 3, "the number of lives that run at the same time")
@@ -65,7 +65,7 @@ func main() {
 	if len(releases) == 0 || successor(releases[0])[0] == "" {
 		log.Fatal("error: -release or KVCTL_BIN is not set\nhint: run the suite with tests/interop/run")
 	}
-	selected, err := selectSeeds()
+	selected, err := selectLives()
 	if err != nil {
 		log.Fatal("error: -only: ", err)
 	}
@@ -76,31 +76,34 @@ func main() {
 
 func isComma(r rune) bool { return r == ',' }
 
-func selectSeeds() (selected []uint64, err error) {
+func selectLives() (selected []recipe, err error) {
+	left := strings.FieldsFunc(*without, isComma)
 	for _, text := range strings.FieldsFunc(*only, isComma) {
-		seed, err := strconv.ParseUint(text, 10, 64)
-		if err != nil {
+		seedText, drawText, _ := strings.Cut(text, ".")
+		seed, err1 := strconv.ParseUint(seedText, 10, 64)
+		draw, err2 := strconv.ParseUint(cmp.Or(drawText, "0"), 10, 64)
+		if err := cmp.Or(err1, err2); err != nil {
 			return nil, err
 		}
-		selected = append(selected, seed)
+		selected = append(selected, recipe{seed, draw, left})
 	}
 	for i := uint64(0); *only == "" && i < *seeds; i++ {
-		selected = append(selected, *firstSeed+i)
+		selected = append(selected, recipe{*firstSeed + i, 0, left})
 	}
 	return selected, nil
 }
 
 // runSeeds returns the results in the order of the seeds.
-func runSeeds(selected []uint64) []*result {
+func runSeeds(selected []recipe) []*result {
 	results, slots := make([][]*result, len(selected)), make(chan struct{}, max(*jobs, 1))
 	var group sync.WaitGroup
-	for i, seed := range selected {
+	for i, first := range selected {
 		slots <- struct{}{}
 		group.Go(func() {
 			defer func() { <-slots }()
 			var err error
-			if results[i], err = runSeed(seed); err != nil {
-				log.Fatalf("error: seed %d: %v", seed, err)
+			if results[i], err = runSeed(first); err != nil {
+				log.Fatalf("error: seed %d: %v", first.seed, err)
 			}
 		})
 	}
@@ -109,10 +112,10 @@ func runSeeds(selected []uint64) []*result {
 }
 
 // runSeed draws lives until etcd survives one.
-func runSeed(seed uint64) (results []*result, err error) {
-	for draw := *firstDraw; draw < *firstDraw+drawsMax; draw++ {
+func runSeed(first recipe) (results []*result, err error) {
+	for next := first; next.draw < first.draw+drawsMax; next.draw++ {
 		start := time.Now()
-		r, err := runLife(newLife(recipe{seed, draw, strings.FieldsFunc(*without, isComma)}, releases))
+		r, err := runLife(newLife(next, releases))
 		if err != nil {
 			return nil, err
 		}
@@ -122,8 +125,8 @@ func runSeed(seed uint64) (results []*result, err error) {
 			continue
 		}
 		if r.failure == nil {
-			fmt.Printf("PASS etcd %s, seed %d, refusals %q (%.0f s)\n",
-				r.life.last().version, seed, r.refusals, time.Since(start).Seconds())
+			fmt.Printf("PASS etcd %s, life %s, refusals %q (%.0f s)\n",
+				r.life.last().version, next.name(), r.refusals, time.Since(start).Seconds())
 			return append(results, r), nil
 		}
 		fmt.Print("FAIL ", r.report())
@@ -157,7 +160,7 @@ func summarize(results []*result, seeds int) bool {
 		if r.failure != nil {
 			line := fmt.Sprintf("etcd %s, %s", r.life.last().version, r.life.flags())
 			symptoms[symptom(r.failure)] = append(symptoms[symptom(r.failure)], line)
-			failed = append(failed, fmt.Sprint(r.life.seed))
+			failed = append(failed, r.life.name())
 		}
 	}
 	for _, text := range slices.Sorted(maps.Keys(symptoms)) {

@@ -80,7 +80,7 @@ func (s *site) live() error {
 
 func (s *site) bootstrap() error {
 	s.phase(0)
-	s.tell("bootstrap etcd %s with %d members and %v",
+	s.tell("bootstrap etcd %s: size %d, features %v",
 		s.release().version, s.life.size(), s.life.features)
 	for range s.life.size() {
 		s.members = append(s.members, s.newMember())
