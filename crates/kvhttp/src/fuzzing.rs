@@ -47,7 +47,7 @@ pub fn filter_http2(data: &[u8]) {
     let input = [b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n", data].concat();
     let output = filtered(&input);
     assert!(output.len() <= input.len(), "no frame may grow");
-    assert_eq!(filtered(&output), output, "a replacement must be valid");
+    assert_eq!(filtered(&output), output, "no invalid authority may remain");
 }
 
 /// Reads `data` as the frames of a WebSocket client. Returns the messages, each with a line feed.

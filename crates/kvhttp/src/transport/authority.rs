@@ -1,14 +1,14 @@
-//! Replaces an invalid `:authority` before the HTTP/2 library reads it.
+//! Removes an invalid `:authority` before the HTTP/2 library reads it.
 //!
 //! gRPC servers accept any authority, and clients rely on that: etcd's Go client 3.5.0 sends
-//! `#initially=[HOST;HOST]`. `h2` resets such a stream, and has no option to accept it.
+//! `#initially=[HOST;HOST]`, and others send an empty one. `h2` resets such a stream, and has no
+//! option to accept it. It accepts a request without an authority.
 //!
-//! The replacement consists of zeros. It has the same decoded length as the original, so the HPACK
-//! tables of both sides evict the same entries. If the first request of a connection needs no
-//! replacement, the rest of the connection is not inspected.
+//! The client may have added the removed field to its HPACK table, so later indexes are renumbered.
+//! The library's table has fewer insertions, and therefore keeps every other entry of the client's.
+//! If the first request of a connection has a valid authority, the rest is not inspected.
 
 use std::io;
-use std::ops::Range;
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 
@@ -17,17 +17,20 @@ use httlib_huffman::DecoderSpeed;
 use http::uri::Authority;
 use tokio::io::{AsyncRead, ReadBuf};
 
-use super::frame::{FRAME_HEADER_BYTES, HEADERS, PADDED, PRIORITY};
+use super::frame::{CONTINUATION, END_HEADERS, FRAME_HEADER_BYTES, HEADERS, PADDED, PRIORITY};
 
 const PREFACE_BYTES: usize = 24;
 
 /// The library closes the connection after a larger frame.
 const PAYLOAD_BYTES_MAX: usize = 16 << 10;
 
-/// The pseudo-headers come first in a block, after at most two updates of the table size.
-const LEADING_FIELDS_MAX: usize = 7;
+/// The library accepts no header block that has more frames.
+const BLOCK_FRAMES_MAX: usize = 8;
 
-/// The index of `:authority` in the static table.
+/// The index of the newest entry in the dynamic table.
+const FIRST_DYNAMIC_INDEX: usize = 62;
+
+/// The index of `:authority` in the static table, where its value is empty.
 const AUTHORITY_INDEX: usize = 1;
 
 /// The flag of a Huffman-coded string.
@@ -40,36 +43,39 @@ pub(crate) struct AuthorityFilter<T> {
     input: BytesMut,
     /// The bytes to pass on before the next frame begins. Some may not have arrived yet.
     passing: usize,
-    /// Whether the first request needed a replacement, once that is known.
+    /// Whether the first request had an invalid authority, once that is known.
     is_needed: Option<bool>,
+    /// Bit N is set if the entry at position N of the client's table was removed. That table has
+    /// 4096 bytes, and an entry has at least 32.
+    removed: u128,
 }
 
 impl<T> AuthorityFilter<T> {
     pub(crate) fn new(socket: T) -> AuthorityFilter<T> {
-        AuthorityFilter { socket, input: BytesMut::new(), passing: PREFACE_BYTES, is_needed: None }
+        let input = BytesMut::new();
+        AuthorityFilter { socket, input, passing: PREFACE_BYTES, is_needed: None, removed: 0 }
     }
 
-    /// Prepares the frame at the start of the input. Returns the number of bytes to pass on, or
-    /// `None` if more input is needed.
-    fn next_frame(&mut self) -> Option<usize> {
-        let mut header = *self.input.first_chunk::<FRAME_HEADER_BYTES>()?;
-        let [a, b, c, kind, flags, ..] = header;
-        let length = u32::from_be_bytes([0, a, b, c]) as usize;
-        let end = FRAME_HEADER_BYTES + length;
-        if kind != HEADERS || length > PAYLOAD_BYTES_MAX {
-            return Some(end);
+    /// Prepares the frame or the header block at the start of the input. Returns the number of
+    /// bytes to pass on, which is 0 if more input is needed.
+    fn next_frame(&mut self) -> io::Result<usize> {
+        let Some((header, length)) = frame_header(&self.input) else { return Ok(0) };
+        if header[3] != HEADERS {
+            return Ok(FRAME_HEADER_BYTES + length);
         }
-        let replaced = replace_authority(self.input.get(FRAME_HEADER_BYTES..end)?, flags);
-        if !*self.is_needed.get_or_insert(replaced.is_some()) {
-            return Some(self.input.len());
+        let Some(frames) = block_frames(&self.input) else { return Ok(0) };
+        let end = frames.iter().map(|(_, payload)| FRAME_HEADER_BYTES + payload.len()).sum();
+        let filtered = filter_block(&frames, &mut self.removed);
+        let has_changed = filtered.as_ref().is_some_and(|(_, has_removed)| *has_removed);
+        if !*self.is_needed.get_or_insert(has_changed) {
+            return Ok(self.input.len());
         }
-        let Some(payload) = replaced else { return Some(end) };
-        [.., header[0], header[1], header[2]] = payload.len().to_be_bytes();
-        // The new frame is never longer, so it fits in front of the following ones.
-        drop(self.input.split_to(length - payload.len()));
-        let frame = header.iter().chain(&payload);
-        self.input.iter_mut().zip(frame).for_each(|(old, new)| *old = *new);
-        Some(FRAME_HEADER_BYTES + payload.len())
+        // With the client's indexes, the library could read the token of another request.
+        let (frames, _) = filtered.ok_or(io::ErrorKind::InvalidData)?;
+        // The new frames are never longer, so they fit in front of the following ones.
+        drop(self.input.split_to(usize::saturating_sub(end, frames.len())));
+        self.input.iter_mut().zip(&frames).for_each(|(old, new)| *old = *new);
+        Ok(frames.len())
     }
 }
 
@@ -85,7 +91,7 @@ impl<T: AsyncRead + Unpin> AsyncRead for AuthorityFilter<T> {
         }
         loop {
             if filter.passing == 0 {
-                filter.passing = filter.next_frame().unwrap_or(0);
+                filter.passing = filter.next_frame()?;
             }
             let count = filter.passing.min(filter.input.len()).min(buffer.remaining());
             if count > 0 {
@@ -106,16 +112,63 @@ impl<T: AsyncRead + Unpin> AsyncRead for AuthorityFilter<T> {
     }
 }
 
-/// Returns the payload of a HEADERS frame with zeros in place of its authority, if that is invalid.
-fn replace_authority(payload: &[u8], flags: u8) -> Option<Vec<u8>> {
-    let at = usize::from(flags & PADDED != 0) + 5 * usize::from(flags & PRIORITY != 0);
-    let Range { start, end } = HeaderBlock { bytes: payload, at }.find_authority()?;
-    let authority = decode_string(payload.get(start..end)?)?;
-    if authority.is_empty() || Authority::try_from(authority.as_slice()).is_ok() {
-        return None;
+type FrameHeader = [u8; FRAME_HEADER_BYTES];
+
+/// The header at the start of `input`, and the length of its payload.
+fn frame_header(input: &[u8]) -> Option<(FrameHeader, usize)> {
+    let header @ [a, b, c, ..] = *input.first_chunk::<FRAME_HEADER_BYTES>()?;
+    Some((header, u32::from_be_bytes([0, a, b, c]) as usize))
+}
+
+/// Returns the frames of the header block at the start of `input`, or `None` if more input is
+/// needed. It returns no frames if they are invalid.
+fn block_frames(mut input: &[u8]) -> Option<Vec<(FrameHeader, &[u8])>> {
+    let mut frames: Vec<(FrameHeader, &[u8])> = Vec::new();
+    while frames.last().is_none_or(|(header, _)| header[4] & END_HEADERS == 0) {
+        let (header, length) = frame_header(input)?;
+        let continues =
+            |first: &FrameHeader| header[3] == CONTINUATION && header[5..] == first[5..];
+        if length > PAYLOAD_BYTES_MAX
+            || frames.len() == BLOCK_FRAMES_MAX
+            || !frames.first().is_none_or(|(first, _)| continues(first))
+        {
+            return Some(Vec::new());
+        }
+        let payload;
+        (payload, input) = input.get(FRAME_HEADER_BYTES..)?.split_at_checked(length)?;
+        frames.push((header, payload));
     }
-    let replaced = [payload.get(..start)?, &zeros(authority.len()), payload.get(end..)?].concat();
-    Some(replaced).filter(|replaced| replaced.len() <= payload.len())
+    Some(frames)
+}
+
+/// Returns the frames without an invalid authority, and whether they had one. Returns `None` if the
+/// block is malformed.
+fn filter_block(frames: &[(FrameHeader, &[u8])], removed: &mut u128) -> Option<(Vec<u8>, bool)> {
+    let (&(mut header, mut first), continuations) = frames.split_first()?;
+    if header[4] & PADDED != 0 {
+        let padding = usize::from(*first.split_off_first()?);
+        first = first.get(..first.len().checked_sub(padding)?)?;
+    }
+    let (priority, first) = first.split_at_checked(5 * usize::from(header[4] & PRIORITY != 0))?;
+    let mut bytes = first.to_vec();
+    continuations.iter().for_each(|(_, payload)| bytes.extend_from_slice(payload));
+    let mut block = HeaderBlock { bytes: &bytes, at: 0 };
+    let (mut kept, mut has_removed) = (priority.to_vec(), false);
+    while block.at < bytes.len() {
+        has_removed |= !block.copy_field(removed, &mut kept)?;
+    }
+    let (mut output, mut rest) = (Vec::new(), kept.as_slice());
+    header[4] &= !(PADDED | END_HEADERS);
+    while header[4] & END_HEADERS == 0 {
+        if !output.is_empty() {
+            (header[3], header[4]) = (CONTINUATION, 0);
+        }
+        let payload = rest.split_off(..rest.len().min(PAYLOAD_BYTES_MAX))?;
+        [.., header[0], header[1], header[2]] = payload.len().to_be_bytes();
+        header[4] |= if rest.is_empty() { END_HEADERS } else { 0 };
+        output.extend(header.iter().chain(payload));
+    }
+    Some((output, has_removed))
 }
 
 /// A position in a header block (RFC 7541). The methods return `None` if the block ends too early.
@@ -124,28 +177,41 @@ struct HeaderBlock<'a> {
     at: usize,
 }
 
-impl HeaderBlock<'_> {
-    /// Returns the range of the authority's string, if the block has it as a literal.
-    fn find_authority(&mut self) -> Option<Range<usize>> {
-        for _ in 0..LEADING_FIELDS_MAX {
-            // The cases are those of sections 6.1, 6.2.1, 6.3, and 6.2.2 with 6.2.3.
-            let (mask, is_literal) = match self.bytes.get(self.at)? {
-                0x80.. => (0x7f, false),
-                0x40..0x80 => (0x3f, true),
-                0x20..0x40 => (0x1f, false),
-                ..0x20 => (0x0f, true),
-            };
-            let is_authority = match self.integer(mask)? {
-                _ if !is_literal => continue,
-                0 => decode_string(self.bytes.get(self.string()?)?)? == b":authority",
+impl<'a> HeaderBlock<'a> {
+    /// Appends the next field to `output`, and returns true, unless it is an invalid authority.
+    fn copy_field(&mut self, removed: &mut u128, output: &mut Vec<u8>) -> Option<bool> {
+        let first = *self.bytes.get(self.at)?;
+        // The cases are those of sections 6.1, 6.2.1, 6.3, and 6.2.2 with 6.2.3.
+        let (mask, is_literal) = match first {
+            0x80.. => (0x7f, false),
+            0x40..0x80 => (0x3f, true),
+            0x20..0x40 => (0x1f, false),
+            ..0x20 => (0x0f, true),
+        };
+        let (mut number, is_size_update) = (self.integer(mask)?, mask == 0x1f);
+        if !is_size_update && let Some(position) = number.checked_sub(FIRST_DYNAMIC_INDEX) {
+            let bit = 1_u128.checked_shl(position.try_into().ok()?)?;
+            let newer = (*removed & (bit - 1)).count_ones() as usize;
+            number = if *removed & bit == 0 { number - newer } else { AUTHORITY_INDEX };
+        }
+        let mut is_kept = is_size_update || number != AUTHORITY_INDEX;
+        let start = self.at;
+        if is_literal {
+            let is_authority = match number {
+                0 => decode_string(self.string()?)? == b":authority",
                 index => index == AUTHORITY_INDEX,
             };
             let value = self.string()?;
-            if is_authority {
-                return Some(value);
+            is_kept = !is_authority || Authority::try_from(decode_string(value)?).is_ok();
+            if mask == 0x3f {
+                *removed = *removed << 1 | u128::from(!is_kept);
             }
         }
-        None
+        if is_kept {
+            write_integer(output, first & !mask, mask, number);
+            output.extend_from_slice(self.bytes.get(start..self.at)?);
+        }
+        Some(is_kept)
     }
 
     fn byte(&mut self) -> Option<u8> {
@@ -168,11 +234,11 @@ impl HeaderBlock<'_> {
         None
     }
 
-    /// Skips a string. Returns its range, which includes its length prefix.
-    fn string(&mut self) -> Option<Range<usize>> {
+    /// Reads a string, with its length prefix.
+    fn string(&mut self) -> Option<&'a [u8]> {
         let (start, length) = (self.at, self.integer(!HUFFMAN)?);
         self.at += length;
-        Some(start..self.at)
+        self.bytes.get(start..self.at)
     }
 }
 
@@ -188,22 +254,17 @@ fn decode_string(bytes: &[u8]) -> Option<Vec<u8>> {
     Some(decoded)
 }
 
-/// Encodes a string of zeros. Their Huffman code is five zero bits, and no code is shorter.
-fn zeros(count: usize) -> Vec<u8> {
-    let (bits, low_byte) = (5 * count, |value: usize| value.to_le_bytes()[0]);
-    let length = bits.div_ceil(8);
-    let mut string = vec![HUFFMAN | low_byte(length.min(0x7f))];
-    if let Some(mut rest) = length.checked_sub(0x7f) {
+/// Writes an integer that begins in the bits `mask` of a byte with the other bits of `flags`.
+fn write_integer(output: &mut Vec<u8>, flags: u8, mask: u8, value: usize) {
+    let low_byte = |value: usize| value.to_le_bytes()[0];
+    output.push(flags | low_byte(value.min(mask.into())));
+    if let Some(mut rest) = value.checked_sub(mask.into()) {
         while rest >= 0x80 {
-            string.push(0x80 | low_byte(rest));
+            output.push(0x80 | low_byte(rest));
             rest >>= 7;
         }
-        string.push(low_byte(rest));
+        output.push(low_byte(rest));
     }
-    string.resize(string.len() + bits / 8, 0);
-    // The last byte is padded with ones.
-    string.extend((bits % 8 > 0).then_some(0xff >> (bits % 8)));
-    string
 }
 
 #[cfg(test)]
@@ -213,7 +274,6 @@ mod tests {
     use proptest::prelude::*;
     use tokio::io::{AsyncReadExt, join, sink};
 
-    use super::super::frame::END_HEADERS;
     use super::*;
 
     const START: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0";
@@ -248,19 +308,52 @@ mod tests {
         output
     }
 
-    /// The authorities of the requests that the library accepts.
-    fn accepted(input: &[u8]) -> Vec<String> {
+    /// The requests that the library accepts.
+    fn requests(input: &[u8]) -> Vec<http::request::Parts> {
         let (open, _other_end) = tokio::io::duplex(1);
         let handshake = h2::server::handshake(join(input.chain(open), sink()));
         let mut server = handshake.now_or_never().unwrap().unwrap();
         let requests = std::iter::from_fn(|| server.accept().now_or_never().flatten());
-        requests.map(|it| it.unwrap().0.uri().authority().unwrap().to_string()).collect()
+        requests.map(|it| it.unwrap().0.into_parts().0).collect()
+    }
+
+    /// Their authorities.
+    fn accepted(input: &[u8]) -> Vec<String> {
+        requests(input).iter().map(|it| it.uri.host().unwrap_or("none").to_owned()).collect()
+    }
+
+    /// A client's HPACK table, with the newest entry first.
+    #[derive(Default)]
+    struct Table(Vec<(&'static str, String)>);
+
+    impl Table {
+        /// Encodes a field with as much of the table as possible, and inserts it.
+        fn encode(&mut self, name: &'static str, value: &str, block: &mut Vec<u8>) {
+            if let Some(at) = self.0.iter().position(|it| (it.0, &*it.1) == (name, value)) {
+                return write_integer(block, 0x80, 0x7f, FIRST_DYNAMIC_INDEX + at);
+            }
+            match self.0.iter().position(|it| it.0 == name && it.1 != "h") {
+                Some(at) => write_integer(block, 0x40, 0x3f, FIRST_DYNAMIC_INDEX + at),
+                None => block.extend([&[0x40], &*string(name, true)].concat()),
+            }
+            block.extend(string(value, false));
+            self.0.insert(0, (name, value.to_owned()));
+            while self.0.iter().map(|it| it.0.len() + it.1.len() + 32).sum::<usize>() > 4096 {
+                self.0.pop();
+            }
+        }
+    }
+
+    #[test]
+    fn the_empty_authority_of_the_static_table_is_accepted() {
+        let input = [START, &request(1, b"\x81"), &request(3, b"\x81")].concat();
+        assert_eq!(accepted(&filtered(&input, 64)), ["none", "none"]);
     }
 
     proptest! {
         #[test]
         fn the_library_accepts_any_authority(
-            authority in "#[ -~]{0,600}",
+            authority in "|#[ -~]{0,600}",
             name in prop::sample::select(vec![&b"\x41"[..], b"\x40\x0a:authority"]),
             is_huffman: bool,
             read_bytes in 1..2000_usize,
@@ -270,8 +363,34 @@ mod tests {
             let input =
                 [START, &request(1, &literal), &indexed, &valid, &request(7, &literal)].concat();
             prop_assert_eq!(accepted(&input), ["h"]);
-            let zeros = &*"0".repeat(authority.len());
-            prop_assert_eq!(accepted(&filtered(&input, read_bytes)), [zeros, zeros, "h", zeros]);
+            let expected = ["none", "none", "h", "none"];
+            prop_assert_eq!(accepted(&filtered(&input, read_bytes)), expected);
+        }
+
+        #[test]
+        fn other_fields_keep_their_values_while_the_table_evicts(
+            calls in vec((0..3_usize, 0..60_usize), 1..100),
+            frame_bytes in 50..400_usize,
+        ) {
+            let (mut table, mut input, mut tokens) = (Table::default(), START.to_vec(), Vec::new());
+            let calls = [(0, 0)].iter().chain(&calls);
+            for (stream, (authority, token)) in (1..=255).step_by(2).zip(calls) {
+                let mut block = b"\x83\x86".to_vec();
+                tokens.push("t".repeat(token * 4));
+                table.encode(":authority", ["", "#", "h"][*authority], &mut block);
+                table.encode(":path", "/call", &mut block);
+                table.encode("token", tokens.last().unwrap(), &mut block);
+                for (at, payload) in block.chunks(frame_bytes).enumerate() {
+                    let [.., a, b, c] = payload.len().to_be_bytes();
+                    let kind = if at == 0 { HEADERS } else { CONTINUATION };
+                    let flags = END_HEADERS * u8::from((at + 1) * frame_bytes >= block.len());
+                    input.extend([a, b, c, kind, flags, 0, 0, 0, stream].iter().chain(payload));
+                }
+            }
+            let requests = requests(&filtered(&input, 100));
+            prop_assert!(requests.iter().all(|it| it.uri.path() == "/call"));
+            let received = Vec::from_iter(requests.iter().map(|it| &it.headers["token"]));
+            prop_assert_eq!(received, Vec::from_iter(&tokens));
         }
 
         #[test]
@@ -285,7 +404,7 @@ mod tests {
 
         #[test]
         fn an_arbitrary_field_does_not_affect_the_next_frame(field in vec(any::<u8>(), 0..200)) {
-            let next = request(3, b"\x01\x01h");
+            let next = *b"\0\0\x06\x01\x04\0\0\0\x03\x83\x86\x84\x01\x01h";
             for field in [[b"\x41", &*field].concat(), field] {
                 let input = [START, &request(1, &field), &next].concat();
                 prop_assert!(filtered(&input, 64).ends_with(&next));
