@@ -174,6 +174,8 @@ fn an_error_names_the_flag_and_the_alternative() {
     fs::write(machine.path().join("a.yml"), "name: s1\n").unwrap();
     fs::write(machine.path().join("b.yml"), "client-transport-security: {allowed-cn: ['a,b']}")
         .unwrap();
+    fs::write(machine.path().join("c.yml"), "peer-transport-security: {trusted-ca-file: ca}")
+        .unwrap();
     let https = "--listen-client-urls=https://127.0.0.1:1";
     for (line, code, words) in [
         ("--data-dri=x", 2, "did you mean --data-dir?"),

@@ -9,7 +9,7 @@ use std::path::Path;
 use kvstore::config::{ConfigError, closest, read_text};
 
 use super::flags::{self, Flag, Kind};
-use super::policy::is_protection;
+use super::policy::{is_default, is_in_effect, is_protection};
 use super::settings::{Setting, Settings};
 use super::values::Value;
 use super::yaml::{self, Content, Node};
@@ -101,7 +101,9 @@ pub(super) fn parse(
     }
     let mut ignored = Vec::new();
     for Skipped { source, meant, failure } in file.skipped {
-        if meant.is_some_and(|flag| is_protection(flag) && !file.settings.is_set(flag.name)) {
+        let is_missing =
+            |flag: Flag| !file.settings.is_set(flag.name) && !is_in_effect(flag, &file.settings);
+        if meant.is_some_and(|flag| is_protection(flag) && is_missing(flag)) {
             return Err(failure);
         }
         ignored.push(source);
@@ -171,7 +173,7 @@ impl File<'_> {
                         key.contains("crl").then_some((crl, crl)).or(meant_in(section, &key));
                     let failure = self.unknown(&key, line, meant.map(|(key, _)| key));
                     let flag = meant.map(|(_, flag)| flag).or(flags::closest(&key));
-                    self.skip(&key, line, flag, failure);
+                    self.skip(&key, line, flag.filter(|it| changes(it, value)), failure);
                 }
             }
         }
@@ -286,7 +288,7 @@ fn collect_meant(key: &str, value: &Node, meant: &mut Vec<&'static str>) {
         Some(flag) => is_protection(flag).then_some(flag.name),
         None => protections.filter(resembles).min_by_key(|name| name.len().abs_diff(key.len())),
     };
-    meant.extend(found.filter(|_| !is_empty(value)));
+    meant.extend(found.filter(|flag| changes(flag, value)));
     let Content::Map(pairs) = &value.content else { return };
     for (key, value) in pairs {
         if let Content::Scalar(key) = &key.content {
@@ -319,6 +321,11 @@ fn typed(kind: Kind, text: &str) -> Option<Value> {
         (Kind::Duration, _) => text.parse().ok().or_else(whole).map(Value::Nanoseconds),
         _ => None,
     }
+}
+
+/// Whether a value would make a protective flag differ from its default.
+fn changes(flag: &str, node: &Node) -> bool {
+    !is_empty(node) && !matches!(&node.content, Content::Scalar(text) if is_default(flag, text))
 }
 
 /// Whether a value switches nothing on. Templates list keys with such values.

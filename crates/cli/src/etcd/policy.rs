@@ -73,6 +73,32 @@ pub(super) fn is_protection(flag: Flag) -> bool {
         || matches!(flag.name, "auth-token" | "discovery-endpoints" | "host-whitelist")
 }
 
+/// Whether the settings give the protection of this flag, possibly through another flag.
+pub(super) fn is_in_effect(flag: Flag, settings: &Settings) -> bool {
+    // A CA alone makes certificates mandatory, and certificate files take precedence over auto-TLS.
+    let other = match flag.name {
+        "client-cert-auth" => "trusted-ca-file",
+        "peer-client-cert-auth" => "peer-trusted-ca-file",
+        "auto-tls" => "cert-file",
+        "peer-auto-tls" => "peer-cert-file",
+        name => name,
+    };
+    [flag.name, other].iter().filter_map(|name| settings.get(name)).any(requests_something)
+}
+
+/// Whether a protective flag has this value anyway.
+pub(super) fn is_default(flag: &str, text: &str) -> bool {
+    matches!(
+        (flag, text),
+        ("initial-cluster-state", "new") | ("tls-min-version", "TLS1.2") | ("auth-token", "simple")
+    )
+}
+
+fn requests_something(setting: &Setting) -> bool {
+    setting.is_set()
+        && !matches!(&setting.value, Value::Text(text) if is_default(setting.flag.name, text))
+}
+
 fn listing<'a>(what: &str, names: impl Iterator<Item = &'a str>) -> Option<String> {
     let names: Vec<&str> = names.collect();
     (!names.is_empty()).then(|| format!("{what}: {}", names.join(", ")))
@@ -103,16 +129,14 @@ fn check_overridden(
     path: &Path,
 ) -> Result<Option<String>, Failure> {
     let overridden: Vec<Setting> = overridden.filter(|it| it.flag.name != "config-file").collect();
-    let protects = |setting: &Setting| {
-        let is_default = matches!(
-            (setting.flag.name, &setting.value),
-            ("initial-cluster-state" | "tls-min-version", Value::Text(text))
-                if text == "new" || text == "TLS1.2"
-        );
-        is_refused(setting)
-            || PROTECTIONS.contains(&setting.flag.name) && setting.is_set() && !is_default
+    let is_dropped = |it: &&Setting| match is_refused(it) {
+        true => !file.get(it.flag.name).is_some_and(is_refused),
+        false => {
+            PROTECTIONS.contains(&it.flag.name)
+                && requests_something(it)
+                && !is_in_effect(it.flag, file)
+        }
     };
-    let is_dropped = |it: &&Setting| protects(it) && !file.get(it.flag.name).is_some_and(protects);
     let path = path.display();
     if let Some(Setting { source, .. }) = overridden.iter().find(is_dropped) {
         return Err(Failure::usage(format!(

@@ -215,6 +215,33 @@ fn a_key_that_protects_nothing_is_ignored_with_a_warning() {
 }
 
 #[test]
+fn a_skipped_key_is_harmless_if_its_protection_is_in_effect() {
+    let (clients, peers) = ("client-transport-security:\n  ", "peer-transport-security:\n  ");
+    for (section, present, skipped) in [
+        (peers, "trusted-ca-file: ca", "  peer-client-cert-auth: true"),
+        (peers, "trusted-ca-file: ca", "peer-client-cert-auth: true"),
+        (peers, "cert-file: c", "  peer-auto-tls: true"),
+        (clients, "trusted-ca-file: ca", "  cert-auth: true"),
+        (clients, "trusted-ca-file: ca", "client_cert_auth: true"),
+        (clients, "cert-file: c", "auto-tls: true"),
+    ] {
+        let mut warnings = Vec::new();
+        config_file::parse("f", &format!("{section}{present}\n{skipped}"), &mut warnings).unwrap();
+        assert_eq!(warnings.len(), 1, "{skipped}");
+        // The same setting for the other side protects nothing here.
+        let other = if section == peers { clients } else { peers };
+        let text = format!("{other}{present}\n{section}key-file: k\n{skipped}");
+        assert!(config_file::parse("f", &text, &mut warnings).is_err(), "{text}");
+    }
+    for (value, starts) in [("TLS1.2", true), ("TLS1.3", false)] {
+        for key in ["tls_min_version", &format!("{clients}tls-min-version")] {
+            let parsed = config_file::parse("f", &format!("name: a\n{key}: {value}"), &mut vec![]);
+            assert_eq!(parsed.is_ok(), starts, "{key}: {value}");
+        }
+    }
+}
+
+#[test]
 fn the_same_peer_url_is_chosen_in_any_order() {
     let mut urls = ["http://127.0.0.1:2380", "http://192.0.2.1:7001", "http://192.0.2.1:2380"];
     for _ in 0..urls.len() {
