@@ -11,6 +11,16 @@ use crate::exit::Exit;
 use crate::failure::Failure;
 use crate::quote::quoted;
 
+/// The server's advice if the program at a peer URL is not kvctl: with TLS, and for a plain join.
+const OTHER_PROTOCOL: &str = "use its `addr`, not its `http`";
+const OTHER_PROGRAM: &str = "correct the address, or start a cluster member there";
+
+/// What replaces both while this member is empty and requests to join.
+const CANNOT_JOIN: &str = "if the cluster still runs etcd, kvctl cannot join it, because it does \
+    not speak etcd's peer protocol. In that case, stop this server, delete `member` in its data \
+    directory, start etcd with the same flags, and replace the binary once it has joined. If this \
+    server should have data, check --data-dir instead. Otherwise check that this is a peer URL";
+
 /// Phrases of the server's messages, and what replaces each. Earlier ones are replaced first.
 const PHRASES: [(&str, &str); 20] = [
     (
@@ -24,7 +34,7 @@ const PHRASES: [(&str, &str); 20] = [
          that program",
     ),
     (
-        "use its `addr`, not its `http`",
+        OTHER_PROTOCOL,
         "a member that still runs etcd joins once its binary is replaced. If this server should \
          have data but is empty, check --data-dir. Otherwise check that this is a peer URL",
     ),
@@ -88,10 +98,17 @@ impl Hints {
         {
             return;
         }
-        record.message = self.reworded(&record.message);
+        let is_join = record.fields.contains(&("kind", "join-refused".into()));
+        let reworded = |text: &str| match is_join {
+            true => self.reworded(
+                &text.replace(OTHER_PROTOCOL, CANNOT_JOIN).replace(OTHER_PROGRAM, CANNOT_JOIN),
+            ),
+            false => self.reworded(text),
+        };
+        record.message = reworded(&record.message);
         for (_, field) in &mut record.fields {
             if let Field::Text(text) = field {
-                *text = self.reworded(text);
+                *text = reworded(text);
             }
         }
         // After a takeover, the cluster is named after etcd's ID, and matches no token.

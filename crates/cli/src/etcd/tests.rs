@@ -171,6 +171,16 @@ fn the_advice_of_a_blocked_bootstrap_names_etcds_flags() {
 }
 
 #[test]
+fn only_a_member_that_requests_to_join_is_advised_to_start_etcd() {
+    let (translation, _) = translate(parse(&["--name=s1"]).unwrap()).unwrap();
+    for kind in ["join-refused", "tls"] {
+        let mut record = kvstore::server::Record::warning(kind, "use its `addr`, not its `http`");
+        Hints::new(&translation.cluster).reword(&mut record);
+        assert_eq!(record.message.contains("start etcd"), kind == "join-refused", "{kind}");
+    }
+}
+
+#[test]
 fn a_bad_file_is_refused_with_its_line() {
     let level =
         |at: usize| format!("k{at}: &a{at} [{}]\n", vec![format!("*a{}", at - 1); 9].join(","));
