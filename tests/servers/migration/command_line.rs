@@ -3,7 +3,7 @@
 mod log;
 
 use std::fs;
-use std::os::unix::fs::PermissionsExt;
+use std::os::unix::fs::{PermissionsExt, symlink};
 use std::os::unix::net::UnixDatagram;
 
 use serde_json::{Value, json};
@@ -68,6 +68,18 @@ fn a_cluster_bootstraps_grows_and_restarts_with_stale_flags() {
         let get = machine.kvctl(&format!("-e {peer_c} --timeout 60s get key")).expect_code(0);
         assert_eq!(get.stdout.trim(), "value");
     }
+}
+
+#[test]
+fn the_proxies_are_those_of_etcds_own_program() {
+    let machine = Machine::new();
+    let [next_to_link, bin] = ["etcd.original", "bin"].map(|name| machine.path().join(name));
+    fs::create_dir(&bin).unwrap();
+    symlink("/bin/echo", bin.join("etcd.original")).unwrap();
+    let line = format!("PATH={} gateway start --unknown", bin.display());
+    assert_eq!(machine.etcd(&line).expect_code(0).stdout, "gateway start --unknown\n");
+    fs::write(next_to_link, "").unwrap();
+    machine.etcd(&line).expect_text(1, "etcd.original: Permission denied");
 }
 
 #[test]
@@ -181,7 +193,8 @@ fn an_error_names_the_flag_and_the_alternative() {
         ("--data-dri=x", 2, "did you mean --data-dir?"),
         ("--client-cert-auth false", 2, "--client-cert-auth=false"),
         ("--election-timeout=5s", 2, "--election-timeout: invalid value \"5s\""),
-        ("grpc-proxy start", 2, "not supported"),
+        ("grpc-proxy start", 2, "install etcd as etcd.original"),
+        ("--config-file=c.yml --peer-client-cert-auth", 0, "these settings are ignored"),
         ("ETCD_NAME=a --name=a", 1, "ETCD_NAME and --name are both set"),
         ("ETCD_DISCOVERY_TOKEN=t", 1, "only when the server starts"),
         ("--proxy=on", 1, "--proxy is not supported"),

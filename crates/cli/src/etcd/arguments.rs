@@ -79,10 +79,6 @@ fn unknown(name: &str) -> Failure {
 }
 
 fn not_a_flag(word: &str, previous: Option<Flag>) -> Failure {
-    if matches!(word, "gateway" | "grpc-proxy") {
-        return Failure::usage(format!("`etcd {word}` is not supported"))
-            .hint("connect clients to the members, or use a TCP proxy");
-    }
     let name = word.split('=').next().unwrap_or_default();
     let failure = Failure::usage(format!("`{}` is not a flag", visible_short(name.as_bytes())));
     match previous {

@@ -25,6 +25,7 @@ mod help;
 mod hints;
 mod log;
 mod log_rotation;
+mod original;
 mod policy;
 mod registry;
 mod settings;
@@ -70,6 +71,7 @@ pub(crate) fn flags_of(words: &[OsString]) -> Option<&[OsString]> {
 
 /// As in etcd, the exit code is 2 if the flags cannot be parsed, and 1 after any other error.
 pub(crate) fn run(words: &[OsString]) -> Result<(), Failure> {
+    original::run_proxy(words)?;
     let (action, flags) = arguments::parse(words)?;
     let result = match action {
         Action::Help => return print_text(&help::help()),
