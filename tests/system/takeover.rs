@@ -434,7 +434,7 @@ fn wal_dir() {
         site.put(0, new);
         end(&mut server, Signal::KILL);
     }
-    site.sh("ls disk/wal/etcd/*.wal && ! find m0 -name '*.wal' | grep .").expect_code(0);
+    site.sh("ls disk/wal/etcd/*.wal && ! find m0 -name '0*.wal' | grep .").expect_code(0);
 }
 
 /// A follower stores the leader's database as `INDEX.snap.db`, and acknowledges it before it

@@ -96,8 +96,10 @@ fn no_server_starts_on_etcds_data() {
 
     // The operator has migrated, and then gone back to etcd in the same directory.
     fs::remove_dir_all(data.join("member")).unwrap();
-    machine.start(&flags).ready().stop();
-    fs::remove_file(data.join("member/snap")).unwrap();
+    let server = machine.start(&flags);
+    server.story("fence-exchanged");
+    server.stop();
+    fs::remove_dir_all(data.join("member/snap")).unwrap();
     fs::create_dir(data.join("member/snap")).unwrap();
     machine.etcd(&flags).expect_text(1, "both etcd's `member` directory and kvctl's data");
 }

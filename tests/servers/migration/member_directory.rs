@@ -29,12 +29,19 @@ fn member_is_deleted_copied_and_restored_as_a_whole() {
         server.stop();
         keys.contains("value")
     };
-    let server = machine.start(&flags).ready();
+    let server = machine.start(&format!("KVCTL_HOLD_FEATURE_LEVEL=4 {flags}")).ready();
     kvctl("set key value").expect_code(0);
     kvctl("snapshot save backup").expect_code(0);
     server.stop();
     assert_eq!(names(&path("s1.etcd")), ["member"]);
-    assert!(path("s1.etcd/member/snap").is_file(), "etcd would bootstrap here");
+    assert!(path("s1.etcd/member/snap").is_file(), "an earlier release must be able to start");
+    let server = machine.start(&flags);
+    server.story("fence-exchanged");
+    server.stop();
+    assert_eq!(names(&path("s1.etcd/member/snap")), ["README.kvctl", "db"]);
+    machine
+        .kvctl("snapshot inspect s1.etcd/member/snap/db")
+        .expect_text(1, "--data s1.etcd/member");
 
     fs::create_dir(path("copy")).unwrap();
     fs::rename(path("s1.etcd/member"), path("copy/member")).unwrap();
@@ -50,6 +57,8 @@ fn member_is_deleted_copied_and_restored_as_a_whole() {
     fs::remove_dir_all(path("s1.etcd/member")).unwrap();
     fs::rename(path("restored/member"), path("s1.etcd/member")).unwrap();
     assert!(has_key(""));
+    fs::remove_dir_all(path("copy/member/kvctl")).unwrap();
+    assert!(!has_key("--data-dir=copy"), "the fence is not a database to take over");
 
     // This is what `rm -rf member/*` leaves, or a mount point.
     fs::remove_dir_all(path("s1.etcd/member")).unwrap();
@@ -96,6 +105,7 @@ fn a_flat_directory_moves_at_the_stop_or_after_a_kill_at_any_step() {
         };
         let server = machine.start(&flags_at(host)).ready();
         server.story("data-move-due");
+        server.story("fence-exchanged");
         kvctl("set last write");
         let keys = kvctl("export");
         match killed_after {

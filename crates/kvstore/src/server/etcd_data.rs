@@ -5,7 +5,8 @@ use std::io;
 use std::path::Path;
 
 use super::error::ServeError;
-use super::layout::listing::has_extension;
+use super::layout::fence::is_fenced;
+use super::layout::listing::has_log;
 
 /// Where the members of a takeover ask each other for its state, at their peer ports.
 pub const TAKEOVER_PATH: &str = "/kvctl/takeover";
@@ -36,8 +37,8 @@ pub enum EtcdData {
     /// Both programs have used the directory, so either one may have the latest writes.
     #[error(
         "it contains both etcd's `member` directory and kvctl's data\nhint: if etcd has run since \
-         kvctl did, migrate again into an empty directory; otherwise move etcd's files out of \
-         `member`"
+         kvctl did, migrate again into an empty directory; otherwise move `snap` and `wal` out \
+         of `member`"
     )]
     WithOurs,
 }
@@ -56,11 +57,10 @@ pub(super) fn refuse(directory: &Path) -> Result<(), ServeError> {
     // A link counts even if its target is not mounted.
     let has = |name: &str| directory.join(name).symlink_metadata().is_ok();
     let member = directory.join("member");
-    // In a `member` directory of kvctl, `snap` is a regular file.
     let is_etcds = has("member") && !member.is_dir()
-        || has("member/snap") && !member.join("snap").is_file()
-        || has_extension(&member.join("wal"), &["wal"])
-        || has("snap/db");
+        || has("member/snap") && !is_fenced(&member)
+        || has_log(&member.join("wal"))
+        || has("snap/db") && !is_fenced(directory);
     let found = match (is_etcds, has("identity") || has("member/kvctl/identity")) {
         (false, _) => return Ok(()),
         (true, false) => EtcdData::Only,

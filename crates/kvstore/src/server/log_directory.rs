@@ -18,6 +18,7 @@ use raft::storage::DataDirReport;
 use wal::{Disk, ReadOnlyDisk, RealDisk};
 
 use super::error::ServeError;
+use super::layout::listing::is_log;
 
 const LOG: &str = "log";
 const NEW: &str = "log.moving";
@@ -50,7 +51,7 @@ fn refuse_other_logs(directory: &Path) -> io::Result<()> {
     for log in disk.subdirectories()?.iter().filter(|name| name.starts_with(PREFIX)) {
         names.extend(disk.subdirectory(log)?.list()?);
     }
-    if names.iter().any(|name| Path::new(name).extension().is_some_and(|it| it == "wal")) {
+    if names.iter().any(|name| is_log(name)) {
         return Err(io::Error::other(
             "it contains a log, but the data directory has no member\nhint: check that the data \
              directory is mounted; to start empty, move that log away",

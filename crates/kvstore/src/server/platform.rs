@@ -2,6 +2,7 @@
 
 use std::io;
 use std::net::SocketAddr;
+use std::path::Path;
 use std::time::Duration;
 
 use tokio::net::TcpStream;
@@ -57,4 +58,30 @@ pub(super) fn reserve(address: SocketAddr) -> io::Result<ReservedAddress> {
 #[cfg(not(target_os = "linux"))]
 pub(super) fn reserve(_: SocketAddr) -> io::Result<ReservedAddress> {
     Ok(ReservedAddress {})
+}
+
+/// Creates a socket at which nothing listens. Unlike `bind`, this accepts a path of any length.
+#[cfg(target_os = "linux")]
+pub(super) fn create_socket_inode(path: &Path) -> io::Result<()> {
+    use rustix::fs::{CWD, FileType, Mode, mknodat};
+    Ok(mknodat(CWD, path, FileType::Socket, Mode::RUSR | Mode::WUSR, 0)?)
+}
+
+/// The caller creates a regular file instead.
+#[cfg(not(target_os = "linux"))]
+pub(super) fn create_socket_inode(_: &Path) -> io::Result<()> {
+    Err(io::ErrorKind::Unsupported.into())
+}
+
+/// Exchanges two names atomically.
+#[cfg(target_os = "linux")]
+pub(super) fn exchange(one: &Path, other: &Path) -> io::Result<()> {
+    use rustix::fs::{CWD, RenameFlags, renameat_with};
+    Ok(renameat_with(CWD, one, CWD, other, RenameFlags::EXCHANGE)?)
+}
+
+/// The caller takes two steps instead.
+#[cfg(not(target_os = "linux"))]
+pub(super) fn exchange(_: &Path, _: &Path) -> io::Result<()> {
+    Err(io::ErrorKind::Unsupported.into())
 }

@@ -13,7 +13,7 @@ use std::fs::{self, File};
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 
-use kvstore::server::layout::FENCE_TEXT;
+use kvstore::server::layout::{self, FENCE_LOG, FENCE_TEXT};
 use rustix::fs::{Access, CWD, RenameFlags, access, renameat_with, statfs};
 use rustix::io::Errno;
 use tempfile::{NamedTempFile, TempDir};
@@ -64,12 +64,13 @@ impl Directory {
     }
 
     pub(super) fn is_fenced(&self) -> bool {
-        self.member.join("snap").is_file() && self.retired().join("snap").is_dir()
+        layout::is_fenced(&self.member) && self.retired().join("snap").is_dir()
     }
 
     /// Whether etcd's database is here, fenced or not.
     pub(super) fn has_database(&self) -> bool {
-        self.snap().join("db").symlink_metadata().is_ok()
+        let is_placeholder = layout::is_fenced(&self.member) && !self.is_fenced();
+        !is_placeholder && self.snap().join("db").symlink_metadata().is_ok()
     }
 
     /// The directory of etcd's database and snapshots.
@@ -87,6 +88,7 @@ impl Directory {
         let paths = fs::read_dir(self.wal())?.map(|entry| Ok(entry?.path()));
         let mut paths = paths.collect::<io::Result<Vec<_>>>()?;
         paths.retain(|path| path.extension().is_some_and(|extension| extension == "wal"));
+        paths.retain(|path| !path.ends_with(FENCE_LOG));
         paths.sort();
         Ok(paths)
     }

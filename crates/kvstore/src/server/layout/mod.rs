@@ -5,37 +5,35 @@
 //!
 //! ```text
 //! DATA/member/kvctl/   the state, with the same files as a flat data directory
-//! DATA/member/snap     a regular file; etcd needs a directory there, so it does not start
+//! DATA/member/snap     the `fence`, which keeps etcd from starting
 //! ```
 //!
 //! Earlier releases have only the flat layout. `upgrade` moves their state, and `schedule` decides
 //! when. See `docs/decisions/etcd.md#member-directory`.
 
+pub(super) mod fence;
 pub(super) mod listing;
 pub(super) mod schedule;
 #[cfg(test)]
 mod tests;
 mod upgrade;
 
-use std::fs::{self, File};
-use std::io::{self, Write};
+use std::fs;
+use std::io;
 use std::path::{Path, PathBuf};
 
 use raft::storage::{DataDirError, check_restore_target};
 use wal::RealDisk;
 
+pub use self::fence::{FENCE_TEXT, is_fenced};
+pub use self::listing::FENCE_LOG;
 use self::listing::{has_extension, has_name};
 use super::error::ServeError;
-use super::log_directory::sync;
 use super::{check_restore_directory, etcd_data};
 use crate::config::check_directory;
 
 const MEMBER: &str = "member";
 const STATE: &str = "kvctl";
-const FENCE: &str = "snap";
-
-/// The contents of the file `member/snap`.
-pub const FENCE_TEXT: &str = "This member runs kvctl. This file keeps etcd from starting here.\n";
 
 /// Where a server puts its state if its data directory has none yet.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -102,7 +100,7 @@ impl Layout {
 
     fn find(self, data: &Path) -> io::Result<PathBuf> {
         // Tools are also given `member` itself, or a copy of it.
-        if data.join(FENCE).is_file() && data.join(STATE).is_dir() {
+        if is_fenced(data) && data.join(STATE).is_dir() {
             return upgrade::check_complete(data).map(|()| data.join(STATE));
         }
         if is_member_state(data) {
@@ -149,7 +147,7 @@ fn member_state(data: &Path) -> PathBuf {
 
 /// Whether `directory` is `member/kvctl`. It must not get a `member` of its own.
 fn is_member_state(directory: &Path) -> bool {
-    directory.ends_with(STATE) && directory.with_file_name(FENCE).is_file()
+    directory.ends_with(STATE) && directory.parent().is_some_and(is_fenced)
 }
 
 /// Whether a server has used this very directory. Any remains count, because a server that has lost
@@ -172,17 +170,6 @@ fn is_numbered(name: &str, prefix: &str) -> bool {
 fn create_member(data: &Path) -> io::Result<()> {
     let member = data.join(MEMBER);
     RealDisk::open(&member)?;
-    create_note(&member, FENCE, FENCE_TEXT)?;
+    fence::create(&member)?;
     RealDisk::open(member.join(STATE)).map(drop)
-}
-
-/// Durably creates a file whose existence counts. Its text is for the operator.
-fn create_note(directory: &Path, name: &str, text: &str) -> io::Result<()> {
-    let path = directory.join(name);
-    if !path.is_file() {
-        let mut file = File::create_new(path)?;
-        // A full disk must not prevent a start, and the file may be empty.
-        let _ = file.write_all(text.as_bytes());
-    }
-    sync(directory)
 }

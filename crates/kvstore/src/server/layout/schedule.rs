@@ -1,5 +1,5 @@
-//! Decides when a flat data directory moves below `member/`: it is marked once no earlier release
-//! can open it, and moves when the server has closed it.
+//! Changes the data directory once no earlier release can open it. A flat directory is marked, and
+//! moves below `member/` when the server has closed it. `member/` gets the directory fence.
 
 use std::io;
 use std::path::Path;
@@ -9,7 +9,7 @@ use std::time::Duration;
 use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep};
 
-use super::{Layout, is_member_state, upgrade};
+use super::{Layout, MEMBER, fence, is_member_state, upgrade};
 use crate::server::events::{Level, Record};
 use crate::server::local::Phase;
 use crate::server::settings::Settings;
@@ -19,24 +19,23 @@ use crate::store::FeatureLevel;
 /// The highest level of the releases that have only the flat layout.
 const LAST_FLAT_LEVEL: FeatureLevel = FeatureLevel::ETCD;
 
+/// The highest level of the releases that refuse the directory fence.
+const LAST_FILE_FENCE_LEVEL: FeatureLevel = FeatureLevel::LARGE;
+
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// How long a stopped server waits for its helper threads to release the directory.
 const LOCK_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// Runs until the server has closed its directory. It returns at once if there is nothing to move.
+/// Returns when nothing is left to do, at the latest once the server has closed its directory.
 pub(crate) async fn run(server: SharedServer) {
     let settings = Rc::clone(&server.borrow().settings);
     let Settings { layout, data, state, .. } = &*settings;
-    if *layout != Layout::Member || state != data || is_member_state(data) {
-        return;
+    if is_member_state(state) {
+        return install_fence(&server, &state.with_file_name(".")).await;
     }
-    let is_stopped = || matches!(server.borrow().local.phase, Phase::Stopped);
-    while server.borrow().local.level() <= LAST_FLAT_LEVEL {
-        if is_stopped() {
-            return;
-        }
-        sleep(POLL_INTERVAL).await;
+    if *layout != Layout::Member || state != data || !passes(&server, LAST_FLAT_LEVEL).await {
+        return;
     }
     let directory = data.clone();
     let begun = spawn_blocking(move || upgrade::begin(&directory)).await;
@@ -50,12 +49,52 @@ pub(crate) async fn run(server: SharedServer) {
         data.display()
     );
     server.borrow().events.log(Record::new(Level::Info, "data-move-due", &text));
-    while !is_stopped() {
+    install_fence(&server, &data.join(MEMBER)).await;
+    while !is_stopped(&server) {
         sleep(POLL_INTERVAL).await;
     }
     match finish(data).await {
         Ok(warning) => warning.into_iter().for_each(warn),
         Err(error) => warn(format!("the files move to `member` at the next start: {error}")),
+    }
+}
+
+fn is_stopped(server: &SharedServer) -> bool {
+    matches!(server.borrow().local.phase, Phase::Stopped)
+}
+
+/// Waits until the feature level is above `level`. Returns false if the server stops first.
+async fn passes(server: &SharedServer, level: FeatureLevel) -> bool {
+    while server.borrow().local.level() <= level {
+        if is_stopped(server) {
+            return false;
+        }
+        sleep(POLL_INTERVAL).await;
+    }
+    true
+}
+
+async fn install_fence(server: &SharedServer, member: &Path) {
+    if !passes(server, LAST_FILE_FENCE_LEVEL).await {
+        return;
+    }
+    let (directory, wal_dir) = (member.to_owned(), server.borrow().settings.wal_dir());
+    let installed = spawn_blocking(move || fence::install(&directory, wal_dir.as_deref())).await;
+    let events = &server.borrow().events;
+    match installed.map_err(io::Error::other).and_then(|installed| installed) {
+        Ok(false) => {}
+        Ok(true) => {
+            let text = "member/snap/db and member/wal now exist for launchers that look for them; \
+                        they have no data, and keep etcd from starting";
+            events.log(Record::new(Level::Info, "fence-exchanged", text));
+        }
+        Err(error) => events.warn(
+            "data-directory",
+            format!(
+                "cannot create member/snap/db and member/wal, which some launchers need; the next \
+                 start tries again: {error}"
+            ),
+        ),
     }
 }
 

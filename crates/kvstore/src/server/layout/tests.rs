@@ -1,10 +1,11 @@
-//! The move below `member/`, interrupted at each step.
+//! The move below `member/` and the exchange of the fence, interrupted at each step.
 
 use std::collections::BTreeSet;
-use std::os::unix::fs::symlink;
+use std::os::unix::fs::{FileTypeExt, symlink};
 
 use tempfile::TempDir;
 
+use super::fence::{FENCE, README, STAGED};
 use super::upgrade::{INCOMPLETE, LOCK, MOVING, REMOVED};
 use super::*;
 
@@ -148,5 +149,53 @@ fn remains_of_a_flat_directory_keep_a_server_from_starting_empty() {
         let directory = TempDir::new().unwrap();
         write(&directory.path().join(file));
         assert_eq!(Layout::Member.locate(directory.path()).unwrap(), directory.path(), "{file}");
+    }
+}
+
+#[test]
+fn an_interrupted_exchange_of_the_fence_is_completed() {
+    let log = "wal/kvctl.wal";
+    let (staged_readme, readme) = (&format!("{STAGED}/{README}"), &format!("{FENCE}/{README}"));
+    // The last three are without RENAME_EXCHANGE, after the exchange, and after tar.
+    let crashes: [&[&str]; 6] = [
+        &[FENCE],
+        &[FENCE, log],
+        &[FENCE, log, staged_readme, "snap.new/db.new"],
+        &[log, staged_readme],
+        &[log, readme, STAGED],
+        &[log, readme],
+    ];
+    for files in crashes {
+        let directory = TempDir::new().unwrap();
+        // `bind` would reject this path.
+        let data = &directory.path().join("d".repeat(200));
+        let (member, state) = (&data.join(MEMBER), member_state(data));
+        files.iter().chain(&["kvctl/identity"]).for_each(|file| write(&member.join(file)));
+        assert_eq!(Layout::Member.prepare(data).unwrap().state, state, "{files:?}");
+        assert_eq!(member.join("snap/db").exists(), files.contains(&readme.as_str()));
+        fence::install(member, None).unwrap();
+        assert_eq!(names(member), [STATE, FENCE, "wal"].map(String::from).into());
+        let kind = member.join("snap/db").metadata().unwrap().file_type();
+        assert!(kind.is_socket() || cfg!(not(target_os = "linux")));
+        for given in state.ancestors().take(3) {
+            assert_eq!(Layout::Member.prepare(given).unwrap().state, state);
+        }
+    }
+}
+
+#[test]
+fn etcds_files_in_the_directory_fence_are_refused_and_kept() {
+    for (file, text, starts) in [
+        ("snap/db", FENCE_TEXT, true),
+        ("snap/db", "a database", false),
+        ("wal/0000000000000000-0000000000000000.wal", "a log", false),
+    ] {
+        let directory = interrupted(CHANGES);
+        let member = &directory.path().join(MEMBER);
+        fence::install(member, None).unwrap();
+        fs::remove_file(member.join("snap/db")).unwrap();
+        fs::write(member.join(file), text).unwrap();
+        assert_eq!(Layout::Member.prepare(directory.path()).is_ok(), starts, "{text}");
+        assert_eq!(fs::read_to_string(member.join(file)).unwrap(), text);
     }
 }

@@ -20,8 +20,10 @@ use std::path::{Path, PathBuf};
 
 use wal::RealDisk;
 
+use super::fence::create_note;
 use super::listing::has_name;
-use super::{MEMBER, create_member, create_note, is_numbered, member_state, sync};
+use super::{MEMBER, create_member, is_numbered, member_state};
+use crate::server::log_directory::sync;
 
 pub(super) const LOCK: &str = "LOCK";
 pub(super) const INCOMPLETE: &str = "incomplete";
