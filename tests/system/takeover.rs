@@ -3,6 +3,7 @@
 
 mod old_clusters;
 mod values;
+mod way_back;
 
 use std::fs::{self, File};
 use std::io::{BufRead, BufReader, Write};
@@ -60,6 +61,7 @@ pub(crate) fn trials() -> Vec<Trial> {
             no_etcdctl.as_deref(),
             old_clusters::restored,
         ),
+        trial("takeover::a_stopped_member_returns_to_etcd", no_etcdctl.as_deref(), way_back::run),
     ]
 }
 

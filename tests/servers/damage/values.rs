@@ -100,6 +100,29 @@ fn only_users_who_may_read_a_damaged_key_learn_its_name() {
 }
 
 #[test]
+fn a_stopped_server_is_saved_completely_or_not_at_all() {
+    let mut filled = Filled::new(1);
+    filled.set(&key(0), "later");
+    let exported = filled.cluster.sh("kvctl export").expect_code(0).stdout;
+    filled.cluster.server_mut("s1").kill();
+    let save = |format| format!("kvctl snapshot save {format}.db --format {format} --data s1");
+    for format in ["etcd", "kvctl"] {
+        let saved = filled.cluster.sh(&format!("{} -o json", save(format))).expect_code(0).json();
+        assert_eq!(saved["revision"], filled.revision());
+        let shown =
+            filled.cluster.sh(&format!("kvctl snapshot show {format}.db && rm {format}.db"));
+        assert!(shown.expect_code(0).stdout == exported, "{format}");
+    }
+    let path = filled.files("s1", "data").remove(0);
+    flip_bit(&path, fs::metadata(&path).unwrap().len() as usize / 2);
+    filled.cluster.sh(&save("kvctl")).expect_code(10);
+    let refused = filled.cluster.sh(&save("etcd")).expect_code(10);
+    filled.cluster.sh("! ls -A | grep -e .db -e .part").expect_code(0);
+    filled.recover_as_printed(&refused.stderr).expect_code(0);
+    filled.cluster.sh(&save("etcd")).expect_code(0);
+}
+
+#[test]
 fn a_salvage_stops_at_a_comparison_that_it_cannot_decide() {
     let mut filled = Filled::new(1);
     let intact_revision = filled.revision();

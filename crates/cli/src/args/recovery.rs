@@ -114,7 +114,7 @@ code 6.")]
 impl SnapshotCommand {
     /// Whether it asks a cluster, rather than looking at a file.
     pub(crate) fn needs_server(&self) -> bool {
-        matches!(self, SnapshotCommand::Save(_))
+        matches!(self, SnapshotCommand::Save(SaveArgs { data: None, .. }))
     }
 }
 
@@ -127,9 +127,13 @@ Examples:
   kvctl snapshot save monday.db --format etcd
   kvctl snapshot save - | gzip > monday.snapshot.gz
   kvctl -e 127.0.0.1:10001 snapshot save old.snapshot --stale
+  kvctl snapshot save last.db --data /var/lib/etcd --format etcd
 
 The snapshot includes every write that was acknowledged before the command started. With --stale,
 it contains the local state of one server instead, and no leader is required.
+
+With --data, it contains the whole log of a stopped server, whose directory is not changed. That
+can lack acknowledged writes, and can include writes that were never acknowledged.
 
 FILE appears only after the snapshot is complete and synced to disk. An existing file is never
 overwritten. The --timeout option applies to each chunk, not to the whole transfer.")]
@@ -140,6 +144,9 @@ pub(crate) struct SaveArgs {
     /// Save the state of any server, even if it is stale
     #[arg(long)]
     pub(crate) stale: bool,
+    /// Read the data directory of a stopped server instead of contacting the cluster
+    #[arg(long, value_name = "DIR", conflicts_with = "stale")]
+    pub(crate) data: Option<PathBuf>,
     /// Format of the file
     #[arg(long, value_enum, default_value_t)]
     pub(crate) format: SnapshotFormat,

@@ -4,45 +4,29 @@ use std::io::{self, Write};
 
 use kvstore::wire::feed::Moment;
 use serde_json::{Value, json};
-use tokio::task::spawn_blocking;
 
 use super::replay::{Target, restore};
 use crate::args::ExtractArgs;
-use crate::exit::Exit;
 use crate::failure::Failure;
 use crate::local_time::{local, utc};
-use crate::output::{self, Answer, size};
+use crate::output::{Answer, size};
 use crate::signals::Signals;
 use crate::snapshot::{Console, NewSnapshot};
 
 pub(super) async fn run(console: Console, args: ExtractArgs) -> Result<(), Failure> {
     let ExtractArgs { archive, file, keys, rev, time, format } = args;
     let target = rev.map(Target::Revision).or(time.map(Target::Time)).unwrap_or(Target::Latest);
-    let mut signals = Signals::listen()?;
+    let signals = Signals::listen()?;
     let output = NewSnapshot::create(&file)?;
-    let (writer, directory, progress) = (output.writer()?, output.directory(), console.clone());
-    let work = spawn_blocking(move || {
+    let (directory, progress) = (output.directory(), console.clone());
+    let extracting = output.fill((&console, signals), move |writer| {
         let (replay, moment, _) =
             restore(archive.source(), &keys, target, (&directory, &progress))?;
         let bytes = writer.write(&replay, format, &progress)?;
-        Ok::<_, Failure>((moment, replay.store().size().keys, bytes))
+        let keys = replay.store().size().keys;
+        Ok(Extracted { file: file.display().to_string(), moment, time, keys, bytes })
     });
-    let extracting = async {
-        let done = work.await.map_err(|it| Failure::new(Exit::Unexpected, it.to_string()))??;
-        Ok::<_, Failure>((done, output.finish().await?))
-    };
-    let ((moment, keys, bytes), is_stdout_used) = tokio::select! {
-        result = extracting => result?,
-        _ = signals.next() => {
-            console.clear();
-            return Err(Failure::interrupted().detail("no partial file was kept"));
-        }
-    };
-    let extracted = Extracted { file: file.display().to_string(), moment, time, keys, bytes };
-    match is_stdout_used {
-        true => Ok(output::print(&extracted, console.format, &mut io::stderr())?),
-        false => console.print(&extracted),
-    }
+    extracting.await
 }
 
 struct Extracted {

@@ -5,7 +5,7 @@ use std::io::Read;
 use std::os::unix::fs::FileExt;
 use std::path::Path;
 
-use kvstore::server::layout::Layout;
+use kvstore::server::layout::{self, Layout};
 use raft::storage::{SnapshotError, SnapshotFile};
 use wal::{Disk, ReadOnlyDisk};
 
@@ -73,6 +73,11 @@ impl Input<'_> {
 
     fn open_regular_file(&self) -> Result<File, Failure> {
         let unreadable = |error| Failure::file("read", self.path, &error);
+        let member = self.path.ancestors().nth(2).filter(|_| self.path.ends_with("snap/db"));
+        if let Some(member) = member.filter(|member| layout::is_fenced(member)) {
+            let what = format!("{} is not a database: this member runs kvctl", self.path.display());
+            return Err(with_kvctl_advice(Failure::new(Exit::Unexpected, what), member));
+        }
         // Opening a named pipe would wait for its writer.
         let metadata = fs::metadata(self.path).map_err(unreadable)?;
         if metadata.is_dir() {
@@ -135,6 +140,13 @@ fn with_etcd_advice(failure: Failure, database: &str) -> Failure {
     )
 }
 
+fn with_kvctl_advice(failure: Failure, data: &Path) -> Failure {
+    failure.hint("to create a snapshot, run: kvctl snapshot save FILE").hint(format!(
+        "if the cluster cannot run any more, stop this server and add: --data {}",
+        quoted(data)
+    ))
+}
+
 fn directory_failure(path: &Path) -> Failure {
     let failure = |what| {
         Failure::new(Exit::Unexpected, format!("{} is {what}, not a snapshot file", path.display()))
@@ -148,9 +160,7 @@ fn directory_failure(path: &Path) -> Failure {
     let is_ours = Layout::Flat.locate(path).is_ok_and(|state| state.join("identity").exists());
     match databases.find(|it| is_database(it)) {
         Some(database) => with_etcd_advice(failure("a data directory of etcd"), &quoted(database)),
-        None if is_ours => failure("a data directory of kvctl")
-            .hint("to create a snapshot, run: kvctl snapshot save FILE")
-            .hint("if the cluster cannot run any more, see: kvctl help recover"),
+        None if is_ours => with_kvctl_advice(failure("a data directory of kvctl"), path),
         None => failure("a directory").hint("specify a file that `snapshot save` has created"),
     }
 }

@@ -12,6 +12,7 @@ mod restore;
 mod restore_report;
 mod save;
 mod show;
+mod stopped;
 mod stream;
 mod target;
 mod unnamed;
@@ -25,7 +26,7 @@ use serde_json::{Map, Value, json};
 pub(crate) use self::console::{Console, Progress};
 use self::input::{Input, Snapshot};
 pub(crate) use self::new_file::NewSnapshot;
-use crate::args::{Global, SnapshotCommand, SnapshotFileArgs, SnapshotShowArgs};
+use crate::args::{Global, SaveArgs, SnapshotCommand, SnapshotFileArgs, SnapshotShowArgs};
 use crate::context::CommandContext;
 use crate::failure::Failure;
 use crate::output::Answer;
@@ -38,6 +39,9 @@ pub(crate) fn offline(global: &Global, command: SnapshotCommand) -> Result<(), F
         SnapshotCommand::Verify(args) => verify(&global.into(), &args),
         SnapshotCommand::Show(args) => show(&global.into(), args),
         SnapshotCommand::Restore(args) => restore::run(global, args),
+        SnapshotCommand::Save(SaveArgs { file, data: Some(data), format, .. }) => {
+            stopped::save(global, &data, &file, format)
+        }
         SnapshotCommand::Save(_) => {
             Err(Failure::usage("saving a snapshot requires a running server"))
         }
@@ -47,8 +51,8 @@ pub(crate) fn offline(global: &Global, command: SnapshotCommand) -> Result<(), F
 /// `kvctl snapshot`, in a shell too.
 pub(crate) async fn run(context: &CommandContext, command: SnapshotCommand) -> Result<(), Failure> {
     match command {
-        SnapshotCommand::Save(args) => save::save(context, args).await,
-        SnapshotCommand::Restore(_) => {
+        SnapshotCommand::Save(args) if args.data.is_none() => save::save(context, args).await,
+        SnapshotCommand::Save(_) | SnapshotCommand::Restore(_) => {
             Err(Failure::usage("this command is not available in the interactive shell"))
         }
         SnapshotCommand::Inspect(SnapshotFileArgs { file, .. })

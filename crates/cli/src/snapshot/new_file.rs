@@ -8,12 +8,16 @@ use std::path::{Path, PathBuf};
 use kvstore::Replay;
 use raft::storage::{SnapshotWriter, StateHasher};
 use tempfile::NamedTempFile;
+use tokio::task::spawn_blocking;
 
 use super::console::Console;
 use super::save::{SYNC_BYTES, check_new_file, check_stdout, failure};
 use super::unnamed::{self, Unnamed};
 use crate::args::SnapshotFormat;
+use crate::exit::Exit;
 use crate::failure::Failure;
+use crate::output::{self, Answer};
+use crate::signals::Signals;
 use crate::staged_file::directory_of;
 
 /// A snapshot file in the making. Dropping it leaves nothing behind.
@@ -50,7 +54,7 @@ impl NewSnapshot {
         }
     }
 
-    pub(crate) fn writer(&self) -> Result<ReplayWriter, Failure> {
+    fn writer(&self) -> Result<ReplayWriter, Failure> {
         let (file, path) = match self {
             NewSnapshot::Named(partial, path) => (partial.as_file(), path.clone()),
             NewSnapshot::Stdout(file) => (file, self.directory()),
@@ -59,8 +63,32 @@ impl NewSnapshot {
         Ok(ReplayWriter { file, path })
     }
 
+    /// Fills the file on another thread, and prints the result. A signal leaves no file behind.
+    pub(crate) async fn fill<A: Answer + Send + 'static>(
+        self,
+        (console, mut signals): (&Console, Signals),
+        work: impl FnOnce(ReplayWriter) -> Result<A, Failure> + Send + 'static,
+    ) -> Result<(), Failure> {
+        let writer = self.writer()?;
+        let filling = async {
+            let done = spawn_blocking(move || work(writer)).await;
+            let answer = done.map_err(|it| Failure::new(Exit::Unexpected, it.to_string()))??;
+            match self.finish().await? {
+                true => Ok(output::print(&answer, console.format, &mut io::stderr())?),
+                false => console.print(&answer),
+            }
+        };
+        tokio::select! {
+            result = filling => result,
+            _ = signals.next() => {
+                console.clear();
+                Err(Failure::interrupted().detail("no partial file was kept"))
+            }
+        }
+    }
+
     /// Gives the file its name, or prints it. Returns whether it went to standard output.
-    pub(crate) async fn finish(self) -> Result<bool, Failure> {
+    async fn finish(self) -> Result<bool, Failure> {
         match self {
             NewSnapshot::Stdout(file) => Unnamed::of(file).print().await.map(|()| true),
             NewSnapshot::Named(partial, path) => {

@@ -39,6 +39,11 @@ impl Replay {
         }
     }
 
+    /// Continues a store that has applied the log up to `point`.
+    pub(crate) fn of(store: Store, point: SnapshotPoint, scratch: Arc<ValueFiles>) -> Replay {
+        Replay { store, point, scratch }
+    }
+
     /// Applies the next entry.
     ///
     /// # Errors

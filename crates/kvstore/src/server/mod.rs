@@ -115,8 +115,8 @@ pub use quorum_loss::staging::{Pace, Staging};
 #[doc(hidden)]
 pub use quorum_loss::{
     FirstRevision, FirstRevisionError, NewClusterError, ReservedAddress, RestorePlan, Restored,
-    Salvaged, check_restore_directory, long_revision_warning, prepare_recovery_at, restore,
-    restore_imported, restore_member, restore_with_history,
+    Salvaged, StoppedMember, check_restore_directory, long_revision_warning, prepare_recovery_at,
+    restore, restore_imported, restore_member, restore_with_history,
 };
 pub use quorum_loss::{Recovery, prepare_recovery};
 #[doc(hidden)]

@@ -33,6 +33,12 @@ impl ValueFiles {
         ValueFiles::scratch_with(file, ValueOptions { cache_bytes: 0, ..ValueOptions::default() })
     }
 
+    /// Where these values are written.
+    #[cfg(feature = "server")]
+    pub(crate) fn attachments(&self) -> &Attachments {
+        &self.attachments
+    }
+
     pub(crate) fn scratch_with(file: fs::File, options: ValueOptions) -> Arc<ValueFiles> {
         let disk = ScratchDisk { file: Arc::new(file), parts: Mutex::default() };
         ValueFiles::new(&Attachments::standalone(Arc::new(disk), Arc::new(options)))

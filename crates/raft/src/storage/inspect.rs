@@ -41,7 +41,7 @@ pub struct DataDirReport {
     /// The directory of the snapshots, if there is one.
     snapshots: Option<Arc<dyn Disk>>,
     committed_at_stop: Option<Index>,
-    lock: Arc<Lock>,
+    pub(super) lock: Arc<Lock>,
 }
 
 /// The state of the snapshots of a directory.

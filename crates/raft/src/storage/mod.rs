@@ -78,7 +78,8 @@ pub use quorum_loss::{
 };
 #[doc(hidden)]
 pub use quorum_loss::{
-    StreamedState, restore_loaded, restore_member, restore_staged_member, restore_streamed,
+    StoppedState, StreamedState, restore_loaded, restore_member, restore_staged_member,
+    restore_streamed,
 };
 pub use rollback_reports::{RollbackReport, RollbackReports};
 pub use snapshot_export::{

@@ -179,6 +179,12 @@ impl SnapshotStore {
         self
     }
 
+    /// The same store for snapshots without attachments. Their machines add theirs to `spill`.
+    pub(super) fn spilling(&self, spill: &Attachments) -> Self {
+        let store = Self::new(Arc::clone(&self.disk), Arc::clone(&self._lock), self.options);
+        Self { attachments: spill.clone(), ..store }
+    }
+
     /// Ends all long work soon: its server stops.
     pub fn stop(&self) {
         self.stop.raise();

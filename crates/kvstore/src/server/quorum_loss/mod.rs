@@ -7,6 +7,7 @@ mod first_revision;
 mod new_cluster;
 mod restore;
 pub(super) mod staging;
+mod stopped;
 
 use std::fs;
 use std::io;
@@ -31,6 +32,8 @@ pub use self::restore::{
     ReservedAddress, RestorePlan, Restored, check_restore_directory, restore, restore_imported,
     restore_member, restore_with_history,
 };
+use self::stopped::STATELESS;
+pub use self::stopped::StoppedMember;
 
 fn choose_gap(saved: Revision, min_revision: Option<u64>) -> Result<Gap<Machine>, NewClusterError> {
     Ok(Gap { entries: FirstRevision::Clock(min_revision).gap(saved.0)?, skip: Machine::skip_ahead })
@@ -160,10 +163,8 @@ fn refuse_stateless(
         return Ok(recovery);
     }
     recovery.abandon()?;
-    let why = "this member has not received the data that its cluster took over from etcd; use \
-               another member, or etcd's files in `member/etcd`";
     let path = directory.display().to_string();
-    Err(QuorumLossError::Nothing { path, why: why.to_owned() }.into())
+    Err(QuorumLossError::Nothing { path, why: STATELESS.to_owned() }.into())
 }
 
 impl Recovery {

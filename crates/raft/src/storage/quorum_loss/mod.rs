@@ -25,10 +25,12 @@
 //! cluster, whose log begins behind it. So no entry of the old cluster, and no configuration that
 //! lists its servers, is in the new one's log. Its indexes go on behind a [`Gap`].
 //!
-//! `restore` makes such a cluster out of a saved snapshot, in an empty directory.
+//! `restore` makes such a cluster out of a saved snapshot, in an empty directory. `stopped` only
+//! reads the state, for a backup.
 
 mod error;
 mod restore;
+mod stopped;
 mod surviving_state;
 mod target;
 
@@ -57,6 +59,7 @@ pub use restore::{
     RestoreOptions, check_restore_target, restore_loaded, restore_member, restore_snapshot,
     restore_snapshot_reserving, restore_staged_member, restore_streamed,
 };
+pub use stopped::StoppedState;
 pub use target::{Gap, StreamedState};
 
 /// Computes the ID by which clients know a member.
@@ -177,6 +180,7 @@ impl QuorumLossRecovery {
             scratch: &scratch,
             lock: &lock,
             options,
+            spill: None,
         };
         let made = old.make_new(&source, &target, (wanted, number), empty, draw, gap);
         match made {

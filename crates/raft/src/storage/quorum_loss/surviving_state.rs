@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use wal::{Disk, Health, Inspector, OpenError, Plan};
 
+use super::super::attachments::Attachments;
 use super::super::clean_stop::committed_at_stop;
 use super::super::damaged::ReadBack;
 use super::super::data_dir::{DataDirError, LOG, SNAPSHOTS};
@@ -31,6 +32,8 @@ pub(super) struct RecoverySource<'a> {
     pub(super) scratch: &'a Arc<dyn Disk>,
     pub(super) lock: &'a Arc<wal::Lock>,
     pub(super) options: &'a LogOptions,
+    /// Where the machine may keep data of a snapshot that has no attachments.
+    pub(super) spill: Option<&'a Attachments>,
 }
 
 /// All that a directory gives.
@@ -143,8 +146,23 @@ fn decode_members(entry: &Entry) -> Result<Configuration, LogError> {
 }
 
 impl RecoverySource<'_> {
-    /// Reads everything. `nothing` makes the error of a directory that gives nothing.
+    /// Like [`replay`](Self::replay), and discards the data that the machine cannot read.
     pub(super) fn read_surviving<M: StateMachine>(
+        &self,
+        founders: Configuration,
+        empty: impl FnOnce() -> M,
+        nothing: impl Fn(String) -> QuorumLossError,
+    ) -> Result<SurvivingState<M>, QuorumLossError> {
+        let mut surviving = self.replay(founders, empty, nothing)?;
+        // No entry may be applied afterwards, because it would see the discarded data as deleted.
+        let discarded = surviving.machine.discard_unreadable();
+        let io = |source| DataDirError::Io { path: self.active_dir.path(SNAPSHOTS), source };
+        surviving.losses.extend(discarded.map_err(io)?);
+        Ok(surviving)
+    }
+
+    /// Reads everything. `nothing` makes the error of a directory that gives nothing.
+    pub(super) fn replay<M: StateMachine>(
         &self,
         founders: Configuration,
         empty: impl FnOnce() -> M,
@@ -202,10 +220,6 @@ impl RecoverySource<'_> {
                         make sure that none of them runs, and never restart one with its old data";
             surviving.losses.push(what.to_owned());
         }
-        // No entry may be applied afterwards, because it would see the discarded data as deleted.
-        let discarded = surviving.machine.discard_unreadable();
-        let io = |source| DataDirError::Io { path: self.active_dir.path(SNAPSHOTS), source };
-        surviving.losses.extend(discarded.map_err(io)?);
         match surviving.position.index {
             Index(0) => Err(nothing(explained(
                 "the directory contains no entries".to_string(),
@@ -224,7 +238,9 @@ impl RecoverySource<'_> {
         let disk = self.active_dir.subdirectory(SNAPSHOTS).map_err(io)?;
         let store = SnapshotStore::new(disk, Arc::clone(self.lock), self.options.snapshots);
         for stored in store.list().map_err(io)?.into_iter().rev() {
-            match store.restore_or_mend::<M>(stored) {
+            let is_self_contained = || store.attachments_of(stored).is_ok_and(|it| it.is_empty());
+            let spilling = self.spill.filter(|_| is_self_contained()).map(|it| store.spilling(it));
+            match spilling.as_ref().unwrap_or(&store).restore_or_mend::<M>(stored) {
                 Ok((header, machine, _)) => {
                     let listed = store.attachments_of(stored).map_err(io)?;
                     if let Err(error) = store.attachments().check_usable(&listed) {

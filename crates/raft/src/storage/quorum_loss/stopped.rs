@@ -1,0 +1,65 @@
+//! Reads the state of a stopped server as a recovery does, and changes nothing in its directory.
+
+use std::sync::Arc;
+
+use wal::Disk;
+
+use super::super::attachments::Attachments;
+use super::super::identity::Stage;
+use super::super::inspect::DataDirReport;
+use super::super::log_store::LogOptions;
+use super::error::QuorumLossError;
+use super::surviving_state::{RecoverySource, SurvivingState};
+use crate::node::SnapshotPoint;
+use crate::state_machine::StateMachine;
+
+/// The newest snapshot of a directory and all of its log. No server can start there meanwhile.
+#[derive(Debug)]
+#[non_exhaustive]
+pub struct StoppedState<M> {
+    /// It has applied every entry, committed or not. Its attachments are not verified.
+    pub machine: M,
+    /// The last entry, and the members at that entry.
+    pub point: SnapshotPoint,
+    /// Whether the directory has a snapshot.
+    pub has_snapshot: bool,
+    /// The directory's identity and its lock.
+    pub report: DataDirReport,
+}
+
+impl<M: StateMachine> StoppedState<M> {
+    /// Reads `disk`. The log is copied to `scratch`, and the machine may add data to `spill`.
+    ///
+    /// # Errors
+    /// The directory is in use, or has no state. [`QuorumLossError::Nothing`] lists its damage.
+    pub fn read(
+        disk: Arc<dyn Disk>,
+        (scratch, spill): (&Arc<dyn Disk>, &Attachments),
+        options: &LogOptions,
+        empty: impl FnOnce() -> M,
+    ) -> Result<Self, QuorumLossError> {
+        let path = disk.path("");
+        let nothing = |why| QuorumLossError::Nothing { path: path.clone(), why };
+        let report = DataDirReport::read(&*disk)?;
+        let report = report.ok_or_else(|| QuorumLossError::NoServer { path: path.clone() })?;
+        if let Some(lost) = report.lost.first() {
+            return Err(nothing(lost.to_string()));
+        }
+        if let Some(identity) = &report.identity
+            && !matches!(identity.stage, Stage::Member { .. })
+        {
+            return Err(QuorumLossError::NeverServed { path, id: identity.member.id });
+        }
+        let active_dir = report.active_dir.clone().unwrap_or(disk);
+        let source =
+            RecoverySource { active_dir, scratch, lock: &report.lock, options, spill: Some(spill) };
+        let founders = report.initial_cluster.as_ref().map(|it| it.configuration.clone());
+        let SurvivingState { machine, position, snapshot, members, losses, .. } =
+            source.replay(founders.unwrap_or_default(), empty, nothing)?;
+        if !losses.is_empty() {
+            return Err(nothing(losses.join("\n")));
+        }
+        let point = SnapshotPoint { position, configuration: members };
+        Ok(Self { machine, point, has_snapshot: snapshot.is_some(), report })
+    }
+}

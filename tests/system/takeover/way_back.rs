@@ -1,0 +1,50 @@
+//! One member from etcd to kvctl, behind the fence, and back through a backup of its directory.
+
+use rustix::process::Signal;
+use serde_json::Value;
+
+use super::{Site, end};
+
+const SAVE: &str = "kvctl snapshot save back.db --data m0 --format etcd";
+
+pub(super) fn run() {
+    let mut site = Site::new(2);
+    let [peer, _] = site.addresses[0];
+    site.extra[0] = format!("--wal-dir wal --initial-cluster m0=http://{peer}");
+    site.extra[1] = "--initial-cluster-state existing".to_owned();
+    let mut etcd = site.start("etcd", 0);
+    let first = site.put(0, "first");
+    site.start("kvctl etcd", 1).wait_for_text("does not speak etcd's peer protocol");
+    end(&mut etcd, Signal::TERM);
+    site.sh(SAVE).expect_text(6, "etcdutl snapshot restore m0/member/snap/db --skip-hash-check");
+
+    let mut server = site.start("kvctl etcd", 0);
+    server.wait_for_text("member/snap/db and member/wal now exist");
+    let last = site.put(0, "last");
+    site.sh(SAVE).expect_text(6, "kvctl -e ADDRESS snapshot save back.db --format etcd");
+    end(&mut server, Signal::KILL);
+
+    let files = || site.sh("find m0 wal | sort; find m0 wal -type f | sort | xargs cksum").stdout;
+    let before = files();
+    let log = site.run("etcd --logger zap", 0).expect_text(2, "member/snap/db").stderr;
+    assert!(!log.contains("fatal"), "{log}");
+    site.run("kvctl etcd --check", 0).expect_output("belongs to kvctl already");
+    site.sh(SAVE).expect_code(0);
+    assert_eq!(files(), before);
+
+    // tar drops the socket. etcd then creates a database, but still does not start.
+    site.sh("rm m0/member/snap/db").expect_code(0);
+    site.run("etcd", 0).expect_text(1, "file not found");
+    site.run("kvctl etcd", 0).expect_text(1, "move `snap` and `wal` out of `member`");
+    site.sh("rm -r m0/member/snap/db m0/member/kvctl").expect_code(0);
+    site.run("kvctl etcd", 0).expect_text(1, "has lost its identity file");
+
+    let restore = format!(
+        "rm -r m0 wal && etcdctl snapshot restore back.db --data-dir m0 --wal-dir wal --name m0 \
+         --initial-cluster m0=http://{peer} --initial-advertise-peer-urls http://{peer}"
+    );
+    site.sh(&restore).expect_code(0);
+    let _etcd = site.start("etcd", 0);
+    assert_eq!(site.expect(0, &Value::Null, "last")["revision"], last["revision"]);
+    site.expect(0, &first["revision"], "first");
+}
