@@ -1,6 +1,6 @@
 //! `--prepare`: writes the value files while etcd still runs, so that the takeover writes only the
-//! newer values. The files are a cache. The takeover verifies them, and takes every key and revision
-//! from etcd's final database.
+//! newer values. The files are a cache. The takeover verifies them, and takes every key and
+//! revision from etcd's final database.
 
 use std::fs::File;
 use std::io;

@@ -48,7 +48,7 @@ pub fn finish(options: &Options) -> Result<Option<String>, Error> {
 /// The result of the survey, or what an earlier process has stored.
 struct Surveyed {
     record: Record,
-    /// This member's own plan, which it no longer needs once it has accepted one, or why it has none.
+    /// This member's own plan, or why it has none. It needs none once it has accepted one.
     own: Result<Option<Plan>, Error>,
     messages: Vec<(Level, String)>,
     /// The names of etcd's users.

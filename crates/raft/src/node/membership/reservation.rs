@@ -178,8 +178,8 @@ impl Configuration {
         self.clone().with_reservations(Reservations { open, claimed: Vec::new(), voters_required })
     }
 
-    /// This configuration, whose members have the IDs that they had in another cluster, and with the
-    /// places that were open there.
+    /// This configuration, whose members have the IDs that they had in another cluster, and with
+    /// the places that were open there.
     ///
     /// # Errors
     /// An ID is 0 or is used twice, or a server is not a member.
