@@ -189,14 +189,19 @@ func (s *site) continueWith(program []string, o *observations) (err error) {
 	if len(s.v2Keys) > 0 && program != nil && isTargetKvctl {
 		return errors.New("the takeover has dropped keys of the v2 API")
 	}
+	// NOSPACE ends with a takeover, whereas etcd needs a disarm.
+	if program == nil || !isTargetKvctl {
+		if err := s.disarm(); err != nil {
+			return err
+		}
+	}
 	s.tell("compare")
 	if o.replaced, err = s.describeAll(o.replaced, nil); err != nil {
 		return fmt.Errorf("after the takeover, %w", err)
 	}
-	// An alarm that has survived must reject the first writes on both systems.
-	s.tell("write 5 times, and again without alarms")
-	write := func() error { return s.write(5) }
-	steps := []func() error{write, s.disarm, write}
+	s.phase(4)
+	s.tell("write 10 times")
+	steps := []func() error{func() error { return s.write(10) }}
 	for _, e := range s.life.after {
 		steps = append(steps, func() error { return s.apply(e) })
 	}
