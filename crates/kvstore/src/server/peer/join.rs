@@ -40,6 +40,12 @@ impl Peers {
     ) {
         let member = connection.session.member;
         if !local.identity().is_non_member(member, status) {
+            // A server that has restarted just after it was added needs the member list again, in
+            // order to accept the leader's certificate.
+            let own = local.bootstrap_status().filter(|own| own.may_respond_to(status));
+            if let (BootstrapStatus::Joining { .. }, Some(own)) = (status, own) {
+                connection.send_bootstrap_status(&own);
+            }
             return;
         }
         if let BootstrapStatus::Joining { address } = status
