@@ -10,6 +10,7 @@ use raft::replica::{Fatal, ReclaimOptions, Replica};
 use raft::storage::{DataDir, StartupState};
 
 use super::error::ServeError;
+use super::etcd_data::etcd_cluster_id;
 use super::settings::Settings;
 use super::unapplied_auth::UnappliedAuth;
 use crate::service::Machine;
@@ -54,6 +55,14 @@ impl RunningReplica {
         let seed = getrandom::u64()?;
         let mut replica = Replica::new(config, recovered, seed)?;
         replica.enable_reclaim(reclaim_options(settings, seed));
+        // The clients of etcd are waiting for the first leader after a takeover.
+        let status = replica.node().status();
+        if etcd_cluster_id(&initial_cluster.name).is_some()
+            && identity.boot.0 == 1
+            && status.snapshot.0 > 0
+        {
+            replica.expect_no_leader();
+        }
         let commit_at_start = replica.node().commit();
         let unapplied_auth = UnappliedAuth::default();
         let cluster_id = initial_cluster.cluster_id().0;

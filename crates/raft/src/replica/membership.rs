@@ -5,6 +5,12 @@ use crate::node::{AddressUrls, Change, Index, Member, ProposeError, ReservationC
 use crate::state_machine::StateMachine;
 
 impl<M: StateMachine> Replica<M> {
+    /// Campaigns without waiting for an election timeout, because the cluster is new.
+    #[doc(hidden)]
+    pub fn expect_no_leader(&mut self) {
+        self.node.expect_no_leader();
+    }
+
     /// Asks for a change of the membership.
     pub fn change_membership(&mut self, token: Token, change: &Change) {
         let begun = self.node.change_membership(change);

@@ -27,13 +27,7 @@ impl Node {
         if term != self.hard_state.term || self.last_leader != Some((leader, term)) {
             return;
         }
-        let mut timer = self.new_timer();
-        // A server that yields to others does not hurry.
-        if self.yield_ticks() == 0 {
-            let wait = self.random.between(1, self.config.heartbeat_ticks);
-            timer.timeout = timer.timeout.min(wait);
-            timer.fast_retry_ticks = self.config.election_ticks_max;
-        }
+        let timer = self.fast_timer();
         match &mut self.role {
             Role::Follower(follower) if follower.leader == Some(leader) => {
                 self.events.push(Event::LeaderCrashed { leader: leader.id, term });
@@ -45,6 +39,28 @@ impl Node {
             Role::Candidate(_) | Role::Leader(_) => {}
         }
         self.assert_invariants();
+    }
+
+    /// Campaigns as early as after [a crash](Self::on_leader_crashed), in a cluster that should
+    /// have no leader yet. If it has one, the other voters refuse.
+    pub(crate) fn expect_no_leader(&mut self) {
+        let timer = self.fast_timer();
+        if let Role::Follower(follower) = &mut self.role
+            && follower.leader.is_none()
+        {
+            follower.timer = timer;
+        }
+    }
+
+    fn fast_timer(&mut self) -> ElectionTimer {
+        let mut timer = self.new_timer();
+        // A server that yields to others does not hurry.
+        if self.yield_ticks() == 0 {
+            let wait = self.random.between(1, self.config.heartbeat_ticks);
+            timer.timeout = timer.timeout.min(wait);
+            timer.fast_retry_ticks = self.config.election_ticks_max;
+        }
+        timer
     }
 
     /// The time until the next campaign: an election timeout, or far less after a crash of the
