@@ -2,7 +2,7 @@
 
 use std::ffi::{OsStr, OsString};
 
-use super::flags::{self, Flag, Kind};
+use super::flags::{self, Flag, Kind, Treatment};
 use super::settings::{Setting, Settings};
 use super::values::Value;
 use crate::failure::Failure;
@@ -89,6 +89,11 @@ fn not_a_flag(word: &str, previous: Option<Flag>) -> Failure {
     }
 }
 
+/// The variable that corresponds to a flag such as `--data-dir`.
+fn variable_of(flag: &str) -> String {
+    format!("ETCD_{}", flag.trim_start_matches('-').to_ascii_uppercase().replace('-', "_"))
+}
+
 /// The `ETCD_*` variables that are not empty.
 #[derive(Debug, Default)]
 pub(super) struct Variables {
@@ -105,6 +110,10 @@ impl Variables {
             let name = name.to_string_lossy().into_owned();
             let Some(suffix) = name.strip_prefix("ETCD_") else { continue };
             let is_variable = !suffix.contains(|it: char| it.is_ascii_lowercase() || it == '-');
+            // Only etcd 3.4 reads the first, and only etcd 3.6 and later accept the second.
+            let is_variable = is_variable
+                && name != "ETCD_LOG_OUTPUT"
+                && (name != "ETCD_PROXY" || value != "false");
             match flags::find(&suffix.to_ascii_lowercase().replace('_', "-")) {
                 Some(flag) if is_variable => variables.known.push((flag, name, value)),
                 _ => variables.unknown.push(name),
@@ -124,9 +133,17 @@ impl Variables {
     /// Adds the variables to the flags. As in etcd, a flag and its variable must not both be set.
     pub(super) fn merge_into(&self, settings: &mut Settings) -> Result<(), Failure> {
         for (flag, name, value) in &self.known {
-            if let Some(other) =
-                settings.insert(Setting::parse(*flag, utf8(value, name)?, name.clone())?)
-            {
+            let parsed = utf8(value, name).and_then(|it| Setting::parse(*flag, it, name.clone()));
+            // A release of etcd that lacks this flag ignores the variable.
+            if parsed.is_err() && flag.group.treatment == Treatment::Ignored {
+                continue;
+            }
+            let setting = parsed?;
+            let value = setting.value.clone();
+            // The same holds for one of two names of a flag.
+            let is_alias =
+                |other: &Setting| other.value == value && variable_of(&other.source) != *name;
+            if let Some(other) = settings.insert(setting).filter(|other| !is_alias(other)) {
                 return Err(Failure::usage(format!("{name} and {} are both set", other.source))
                     .hint("remove one of them"));
             }

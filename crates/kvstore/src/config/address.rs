@@ -88,6 +88,12 @@ pub fn is_unspecified(address: &str) -> bool {
     ip_of(address).is_some_and(|ip| ip.is_unspecified())
 }
 
+/// Templates that serve both kinds of IP addresses put brackets around either.
+fn without_ipv4_brackets(host: &str) -> &str {
+    let inside = host.strip_prefix('[').and_then(|rest| rest.strip_suffix(']'));
+    inside.filter(|it| it.parse::<std::net::Ipv4Addr>().is_ok()).unwrap_or(host)
+}
+
 fn read(text: &str) -> Result<String, &'static str> {
     match text {
         "" => return Err("is empty"),
@@ -100,7 +106,7 @@ fn read(text: &str) -> Result<String, &'static str> {
         _ => {}
     }
     let parts = text.rsplit_once(':');
-    match parts.and_then(|(host, port)| Some((read_host(host)?, port))) {
+    match parts.and_then(|(host, port)| Some((read_host(without_ipv4_brackets(host))?, port))) {
         Some((_, "")) => Err("has no port"),
         Some((host, port))
             if port.len() <= PORT_BYTES_MAX && port.parse::<u16>().is_ok_and(|it| it > 0) =>
@@ -185,6 +191,7 @@ mod tests {
         for (typed, address) in [
             (" h:1 ", "h:1"),
             ("::1:10000", "[::1]:10000"),
+            ("[10.0.0.1]:2379", "10.0.0.1:2379"),
             ("[fe80::1%eth0]:10000", "fe80::1%eth0:10000"),
         ] {
             assert_eq!(parse_address(typed).as_deref(), Ok(address), "{typed}");
