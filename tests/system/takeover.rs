@@ -57,6 +57,11 @@ pub(crate) fn trials() -> Vec<Trial> {
         ),
         trial("takeover::a_plaintext_client_is_relayed_with_tls", etcd, old_clusters::relay),
         trial(
+            "takeover::a_relay_lends_no_certificate_with_auth",
+            no_etcdctl.as_deref(),
+            old_clusters::relay_with_auth,
+        ),
+        trial(
             "takeover::a_restore_keeps_no_peer_url",
             no_etcdctl.as_deref(),
             old_clusters::restored,

@@ -1,5 +1,7 @@
 //! Clusters with a past, on which etcd restarts. The interop suite `lives` generates many more.
 
+use verify::pki::{Ca, client, server};
+
 use super::*;
 
 pub(super) fn alarm() {
@@ -66,4 +68,37 @@ pub(super) fn restored() {
         site.put(0, new);
         end(&mut server, Signal::TERM);
     }
+}
+
+/// With auth, the common name of the relay's certificate would be the login of every client.
+pub(super) fn relay_with_auth() {
+    let mut site = Site::new(3);
+    let ca = Ca::new("ca");
+    fs::write(site.path("ca.pem"), &ca.root).unwrap();
+    for member in 0..3 {
+        let (plaintext, secure) = (site.addresses[member][1], free_addresses(1)[0]);
+        let mut names = server(&secure.ip().to_string());
+        names.distinguished_name = client("root").distinguished_name;
+        let pair = ca.issue(names);
+        fs::write(site.path(&format!("{member}.pem")), pair.cert).unwrap();
+        fs::write(site.path(&format!("{member}.key")), pair.key).unwrap();
+        site.extra[member] = format!(
+            "--cert-file {member}.pem --key-file {member}.key --trusted-ca-file ca.pem \
+             --client-cert-auth --advertise-client-urls https://{secure} \
+             --listen-client-urls https://{secure},http://{plaintext}"
+        );
+    }
+    let mut members = site.start_etcd();
+    (0..3).for_each(|member| drop(site.put(member, "value")));
+    end(&mut members[0], Signal::TERM);
+    members[0] = site.start("kvctl etcd", 0);
+    members[0].wait_for_text("are relayed");
+    let etcdctl = |member: usize, line| {
+        site.sh(&format!("etcdctl --endpoints {} {line}", site.addresses[member][1]))
+    };
+    assert!(etcdctl(0, "get key").expect_code(0).stdout.contains("value"));
+    for line in ["user add root:secret", "user grant-role root root", "auth enable"] {
+        etcdctl(1, line).expect_code(0);
+    }
+    assert_ne!(etcdctl(0, "get key --command-timeout 1s").code, Some(0));
 }

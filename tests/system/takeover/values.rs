@@ -33,7 +33,7 @@ pub(super) fn prepared() {
     let mut etcd = site.start_etcd();
     (0..10).for_each(|key| drop(put(&site, 0, key, key)));
     eventually("etcd to commit its database", LIMIT, || {
-        let prepared = site.run("kvctl etcd --prepare", 0).expect_code(0);
+        let prepared = site.run("rm -rf m0/member/values; kvctl etcd --prepare", 0).expect_code(0);
         prepared.stdout.starts_with("prepared 312.5 KiB").then_some(())
     });
     site.call(0, "/v3/kv/deleterange", &json!({"key": base64("0")}));

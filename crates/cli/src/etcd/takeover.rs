@@ -81,10 +81,16 @@ pub(super) fn check(settings: &Settings) -> Result<(), Failure> {
 pub(super) fn prepare(settings: &Settings) -> Result<(), Failure> {
     let options = options(settings)?;
     // The server runs as etcd's user, and must own the files.
-    let member = options.data.join("member");
-    if let Some(owner) = member.metadata().ok().filter(|_| Uid::effective().is_root()) {
-        let changed = setgid(owner.gid().into()).and_then(|()| setuid(owner.uid().into()));
-        changed.map_err(|error| Failure::file("become the owner of", &member, &error.into()))?;
+    let database = options.data.join("member/snap/db");
+    if let Some(owner) =
+        database.metadata().ok().filter(|it| Uid::effective().is_root() && it.uid() != 0)
+    {
+        let change = || {
+            #[cfg(target_os = "linux")]
+            nix::unistd::setgroups(&[])?;
+            setgid(owner.gid().into()).and_then(|()| setuid(owner.uid().into()))
+        };
+        change().map_err(|error| Failure::file("become the owner of", &database, &error.into()))?;
     }
     let style = ProgressStyle::with_template("preparing {wide_bar} {bytes} of {total_bytes}");
     let bar = ProgressBar::no_length().with_style(style.unwrap_or(ProgressStyle::default_bar()));
@@ -156,8 +162,11 @@ impl Flags for Settings {
 
     fn check_certificates(&self, me: &Identity) -> Result<(), Error> {
         let (translation, config) = translate(self, me).map_err(invalid)?;
-        let checked = check_certificates(&config, &me.id).map(drop);
-        checked.map_err(|error| invalid(hints::failure(error, &translation)))
+        let checked = check_certificates(&config, &me.id);
+        let warnings = checked.map_err(|error| invalid(hints::failure(error, &translation)))?;
+        // etcd accepts such a CA, so its clients would be locked out by the takeover.
+        let weak_key = warnings.into_iter().find(|it| it.contains("RSA key of"));
+        weak_key.map_or(Ok(()), |warning| Err(Error::Flags(warning)))
     }
 
     fn load_tls(&self, me: &Identity, directory: &Path) -> Result<StandaloneTls, Error> {

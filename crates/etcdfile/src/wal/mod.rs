@@ -195,7 +195,7 @@ impl Reader {
                 let what = "invalid size of a record";
                 return if self.has_records(&rest) { Err(corrupt(what)) } else { torn(what) };
             }
-            if bytes >= SKIPPED_BYTES_MIN && self.skip_applied(&mut input, bytes + padding)? {
+            if bytes >= SKIPPED_BYTES_MIN && self.skip_applied(&mut input, bytes, padding)? {
                 offset += FRAME_BYTES + bytes + padding;
                 continue;
             }
@@ -206,6 +206,9 @@ impl Reader {
             }
             match self.verify(padded.slice(..bytes as usize)) {
                 Some(record) => self.add(record).map_err(corrupt)?,
+                None if self.starts_with_record(&padded) => {
+                    return Err(corrupt("invalid size of a record"));
+                }
                 None if has_empty_sector(offset + FRAME_BYTES, &padded) => {
                     return torn("zeroed record");
                 }
@@ -217,48 +220,62 @@ impl Reader {
 
     /// Skips a record of this size, if it is a put or a transaction that the database has applied.
     /// With large values, such records can be as large as the whole database.
-    fn skip_applied(&mut self, input: &mut (impl Read + Seek), bytes: u64) -> io::Result<bool> {
+    fn skip_applied(
+        &mut self,
+        input: &mut (impl Read + Seek),
+        bytes: u64,
+        padding: u64,
+    ) -> io::Result<bool> {
         const PUT: u32 = 4;
         const TXN: u32 = 6;
         let head = read_at_most(input, 128)?;
         let mut unread = head.as_slice();
-        let mut next = || leading_numbers(&mut unread);
-        let skipped = match (next(), next(), next()) {
-            (Some(([2, checksum, _], 3)), Some(([0, term, index], 4)), Some((_, PUT | TXN)))
-                if index <= self.applied && term <= COUNTER_MAX && self.checksum.is_some() =>
-            {
+        let record = leading_numbers(&mut unread);
+        let data_bytes = bytes - (head.len() - unread.len()) as u64;
+        let record = record.filter(|(.., length)| *length == data_bytes);
+        let skipped = match (record, leading_numbers(&mut unread), leading_numbers(&mut unread)) {
+            (
+                Some(([2, checksum, _], 3, _)),
+                Some(([0, term, index], 4, _)),
+                Some((_, PUT | TXN, _)),
+            ) if index <= self.applied && term <= COUNTER_MAX && self.checksum.is_some() => {
                 (self.checksum, self.records) = (Some(checksum as u32), self.records + 1);
                 self.add_entry(EtcdEntry { kind: NORMAL, term, index, data: Bytes::new() });
-                bytes
+                bytes + padding
             }
             _ => 0,
         };
         input.seek_relative(skipped.cast_signed() - head.len() as i64).map(|()| skipped > 0)
     }
 
-    /// Whether the bytes after an invalid frame continue the log. They are then no garbage, and
-    /// may have acknowledged entries.
+    /// Whether the bytes after an invalid frame continue the log. If so, they may have
+    /// acknowledged entries.
     fn has_records(&self, rest: &Bytes) -> bool {
-        let follows = |checksum: u32, record: &Record| {
-            !record.data.is_empty()
-                && crc32c::crc32c_append(checksum, &record.data) == record.checksum
-        };
-        // The first record has lost its frame, but its fields declare their sizes.
+        // Small records, such as hard states, are frequent, and bound the time of the search.
+        self.starts_with_record(rest)
+            || (0..rest.len()).step_by(FRAME_BYTES as usize).any(|at| {
+                let pair = || {
+                    let (record, next) = record_at(rest, at)?;
+                    let ([_, checksum, _], ..) =
+                        leading_numbers(&mut record.get(..16).unwrap_or(record))?;
+                    let (second, _) = record_at(rest, next)?;
+                    let second = Some(second).filter(|it| it.len() <= SECTOR_BYTES as usize)?;
+                    Some(follows(checksum as u32, &Record::decode(second).ok()?))
+                };
+                pair() == Some(true)
+            })
+    }
+
+    /// Whether the bytes after a frame start with the next record, whatever size the frame declares.
+    fn starts_with_record(&self, rest: &Bytes) -> bool {
         let (mut first, mut fields) = (Record::default(), rest.clone());
-        let is_first_intact = (0..3).all(|_| {
+        let is_complete = (0..3).all(|_| {
             let field = decode_key(&mut fields).and_then(|(tag, wire_type)| {
                 first.merge_field(tag, wire_type, &mut fields, DecodeContext::default())
             });
             field.is_ok()
-        }) && self.checksum.is_some_and(|checksum| follows(checksum, &first));
-        // Small records, such as hard states, are frequent, and bound the time of the search.
-        is_first_intact
-            || (0..rest.len()).step_by(FRAME_BYTES as usize).any(|at| {
-                let Some((record, next)) = record_at(rest, at) else { return false };
-                record_at(rest, next).is_some_and(|(second, end)| {
-                    end - next <= SECTOR_BYTES as usize && follows(record.checksum, &second)
-                })
-            })
+        });
+        is_complete && self.checksum.is_some_and(|checksum| follows(checksum, &first))
     }
 
     fn verify(&mut self, encoded: Bytes) -> Option<Record> {
@@ -352,15 +369,20 @@ impl Reader {
     }
 }
 
+/// Whether `record` continues the checksum of the record before it.
+fn follows(checksum: u32, record: &Record) -> bool {
+    !record.data.is_empty() && crc32c::crc32c_append(checksum, &record.data) == record.checksum
+}
+
 /// Reads the fields 1 to 3 of a message as numbers, up to the contents of its first other field.
-/// Also returns the tag of that field.
-fn leading_numbers(message: &mut &[u8]) -> Option<([u64; 3], u32)> {
+/// Also returns the tag and the length of that field.
+fn leading_numbers(message: &mut &[u8]) -> Option<([u64; 3], u32, u64)> {
     let mut numbers = [0; 3];
     loop {
         let ((tag, wire_type), number) = (decode_key(message).ok()?, decode_varint(message).ok()?);
         match wire_type {
             WireType::Varint => *numbers.get_mut(tag as usize - 1)? = number,
-            WireType::LengthDelimited => return Some((numbers, tag)),
+            WireType::LengthDelimited => return Some((numbers, tag, number)),
             _ => return None,
         }
     }
@@ -371,15 +393,11 @@ fn sizes(frame: u64) -> (u64, u64) {
     (frame << 8 >> 8, (frame >> 63) * (frame >> 56 & 7))
 }
 
-/// The unverified record whose frame is at this offset, and the offset of the next frame.
-fn record_at(segment: &Bytes, at: usize) -> Option<(Record, usize)> {
+/// The bytes of the record whose frame is at this offset, and the offset of the next frame.
+fn record_at(segment: &[u8], at: usize) -> Option<(&[u8], usize)> {
     let (frame, rest) = segment.get(at..)?.split_first_chunk()?;
     let (bytes, padding) = sizes(u64::from_le_bytes(*frame));
-    // A record starts with its type. Without this check, a search could decode much garbage.
-    let encoded =
-        rest.get(..usize::try_from(bytes).ok()?).filter(|it| matches!(it, [8, _, 16, ..]))?;
-    let record = Record::decode(segment.slice_ref(encoded)).ok()?;
-    Some((record, at + (FRAME_BYTES + bytes + padding) as usize))
+    Some((rest.get(..usize::try_from(bytes).ok()?)?, at + (FRAME_BYTES + bytes + padding) as usize))
 }
 
 /// The buffer grows with the input, so a false size takes no memory.

@@ -167,9 +167,10 @@ fn garbage_ends_the_log_unless_records_follow_it() {
         writer.segments[0].extend(garbage.iter().chain(&[0; 4096]));
         assert_eq!(writer.read().unwrap().end(), (1, 2));
     }
-    for byte in [2, 5] {
+    for byte in [1, 2, 5] {
         let (mut writer, frame) = written();
-        writer.segments[0][frame + byte] ^= 1;
+        writer.segments[0].extend([0; 8192]);
+        writer.segments[0][frame + byte] ^= 8;
         assert!(writer.read().is_err(), "the last record has lost only its frame");
     }
     let (mut writer, frame) = written();

@@ -1,7 +1,6 @@
 //! Builds a store from everything that etcd has on disk: first the versions in its database, then
 //! the requests in its log. No request is authorized here.
 
-use std::io;
 use std::sync::Arc;
 
 use super::auth::{AuthChange, AuthError};
@@ -37,8 +36,8 @@ impl From<LoadError> for ConversionError {
     }
 }
 
-impl From<io::Error> for ConversionError {
-    fn from(error: io::Error) -> ConversionError {
+impl ConversionError {
+    pub(crate) fn not_written(error: impl std::fmt::Display) -> ConversionError {
         ConversionError::Scratch(format!("cannot write a value file: {error}"))
     }
 }
@@ -48,9 +47,9 @@ impl ValueImport {
     ///
     /// # Errors
     /// A file cannot be written.
-    pub fn add_version(&mut self, version: EntryRef<'_>) -> io::Result<()> {
+    pub fn add_version(&mut self, version: EntryRef<'_>) -> Result<(), ConversionError> {
         Record::imported(self, version, 0);
-        self.flush_if_due()
+        self.flush_if_due().map_err(ConversionError::not_written)
     }
 }
 
@@ -103,7 +102,8 @@ impl HistoryImport {
             self.begin_history();
         }
         let existed = self.store.keyspace.import(version, self.values.as_mut());
-        self.values.iter_mut().try_for_each(ValueImport::flush_if_due)?;
+        let flushed = self.values.iter_mut().try_for_each(ValueImport::flush_if_due);
+        flushed.map_err(ConversionError::not_written)?;
         self.store.keyspace.flush_imported()?;
         // Up to the compacted revision, earlier versions may be gone.
         let is_continuous = state.mod_revision <= oldest || existed == (state.version != 1);

@@ -43,7 +43,7 @@ struct Verdicts {
     files: Vec<(AtomicBool, OnceLock<bool>)>,
 }
 
-/// They must end with the import, so that none writes a file after its directory was cleared.
+/// The threads must end with the import, so that none writes a file after its directory was cleared.
 #[derive(Debug)]
 struct Writers(Vec<JoinHandle<io::Result<()>>>);
 
@@ -149,7 +149,7 @@ impl ValueImport {
         stored
     }
 
-    /// Has a file written if the values fill one. It waits while all threads are busy.
+    /// Passes the values to a thread if they fill a file. It waits while all threads are busy.
     pub(crate) fn flush_if_due(&mut self) -> io::Result<()> {
         if !self.is_batch_complete {
             return Ok(());

@@ -53,8 +53,7 @@ impl Candidate<'_> {
             }
         }
         let has_earlier_release = promised.iter().any(|(_, vote)| vote.values_through.is_none());
-        let own = own.map(|plan| (has_earlier_release && plan.reserved.is_empty(), plan));
-        let Some(plan) = self.accept_own(own).await? else {
+        let Some(plan) = self.accept_own(own, has_earlier_release).await? else {
             return Ok(Err("another member has begun a later attempt".to_owned()));
         };
         self.campaign.on_accept(me);
@@ -83,18 +82,20 @@ impl Candidate<'_> {
     }
 
     /// Accepts the plan that this member must propose, unless it has promised a later ballot.
-    /// The flag of its own plan selects a self-contained state.
-    async fn accept_own(&self, own: Option<(bool, Plan)>) -> Result<Option<Plan>, Error> {
+    async fn accept_own(
+        &self,
+        own: Option<Plan>,
+        has_earlier_release: bool,
+    ) -> Result<Option<Plan>, Error> {
         let accepted = self.voter.record().acceptor.accepted().cloned();
         let (states, ballot) = (Arc::clone(&self.voter.states), self.campaign.ballot);
         let plan = match (accepted, own) {
             (Some(plan), _) => plan,
-            (None, Some((true, own))) => {
+            // That release would ignore the reservations.
+            (None, Some(own)) if has_earlier_release && own.reserved.is_empty() => {
                 off_thread(move || states.save_self_contained(&own)).await?
             }
-            (None, Some((false, own))) => {
-                off_thread(move || states.save(&own).map(|()| own)).await?
-            }
+            (None, Some(own)) => off_thread(move || states.save(&own).map(|()| own)).await?,
             (None, None) => return Ok(None),
         };
         self.voter.update(|record| record.acceptor.accept(ballot, plan.clone()).then_some(plan))

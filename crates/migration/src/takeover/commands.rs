@@ -1,7 +1,6 @@
 //! `--check` and `--unfence`.
 
-use kvstore::config::format_size as size;
-use kvstore::config::{HttpUrl, Scheme, ServerConfig, Url};
+use kvstore::config::{HttpUrl, Scheme, ServerConfig, Url, format_size as size};
 use kvstore::escape::visible_short;
 use kvstore::server::{Pace, Staging, StandaloneTls};
 
@@ -9,7 +8,7 @@ use super::error::Error;
 use super::launch::{Flags, Identity, Options};
 use super::messages::{Peer, Record};
 use super::peers::{Peers, Seen};
-use super::relay::targets;
+use super::relay::{AddedTls, targets};
 use super::source::Lock;
 use super::survey::{Need, Survey};
 
@@ -38,7 +37,29 @@ pub async fn check(
         let trial = directory.temporary_directory().map_err(failed)?;
         survey.read_keys(Some(&Staging::open(trial.path(), Pace::Urgent).map_err(failed)?))?;
     }
-    let Survey { source, record, .. } = &survey;
+    // Invalid flags or certificates are among the problems.
+    let seen = probe(flags, &survey.record).await.unwrap_or_default();
+    describe_survey(&survey, &lock, &seen, lines);
+    let warnings = survey.warnings().into_iter().chain(relay_warnings(flags, &survey));
+    lines.extend(warnings.map(|text| format!("warning: {text}")));
+    survey.verdict()?;
+    let failing = seen.iter().filter(|(_, it)| matches!(it, Seen::Absent(_) | Seen::Conflict(_)));
+    let names = Vec::from_iter(failing.map(|(peer, _)| visible_short(peer.name.as_bytes())));
+    if !names.is_empty() {
+        return Err(Error::OthersFail(names));
+    }
+    lines.push("kvctl can take over this member".to_owned());
+    Ok(())
+}
+
+/// Adds the lines about the data and the members.
+fn describe_survey(
+    survey: &Survey<'_>,
+    lock: &Lock,
+    seen: &[(Peer, Seen)],
+    lines: &mut Vec<String>,
+) {
+    let Survey { source, record, .. } = survey;
     let (contents, etcd) =
         (&source.contents, if lock.is_etcd_running { "running" } else { "stopped" });
     let version = contents.version.as_deref().unwrap_or("(unknown version)");
@@ -54,8 +75,6 @@ pub async fn check(
         format!("memory   {}", describe(survey.memory, "in total")),
         format!("disk     {}", describe(survey.disk, "free")),
     ]);
-    // Invalid flags or certificates are among the problems.
-    let seen = probe(flags, record).await.unwrap_or_default();
     lines.extend(record.members.iter().map(|peer| {
         let seen =
             seen.iter().find(|(other, _)| other.id == peer.id).map(|(_, seen)| seen.describe());
@@ -81,22 +100,12 @@ pub async fn check(
             peer.id
         )
     }));
-    let warnings = survey.warnings().into_iter().chain(relay_warnings(flags, &survey));
-    lines.extend(warnings.map(|text| format!("warning: {text}")));
-    survey.verdict()?;
-    let failing = seen.iter().filter(|(_, it)| matches!(it, Seen::Absent(_) | Seen::Conflict(_)));
-    let names = Vec::from_iter(failing.map(|(peer, _)| visible_short(peer.name.as_bytes())));
-    if !names.is_empty() {
-        return Err(Error::OthersFail(names));
-    }
-    lines.push("kvctl can take over this member".to_owned());
-    Ok(())
 }
 
 /// What may keep this member's clients from being relayed.
 fn relay_warnings(flags: &dyn Flags, Survey { record, source, .. }: &Survey<'_>) -> Vec<String> {
-    let is_user = |name: &str| source.contents.state.auth().user(name).is_some();
-    let may_add_tls = load_tls(flags, record).is_ok_and(|tls| tls.for_relaying(is_user).is_some());
+    let added_tls = load_tls(flags, record).ok().as_ref().and_then(AddedTls::new);
+    let may_add_tls = added_tls.is_some_and(|tls| tls.is_usable(source.contents.state.auth()));
     let others = || record.members.iter().filter(|it| it.id != record.me() && !it.is_learner);
     let lacks = |has_tls| others().all(|peer| targets(peer, has_tls).is_empty());
     let is_closed = |url: &&Url| lacks(url.has_tls) && (!may_add_tls || lacks(true));

@@ -61,6 +61,9 @@ pub enum Error {
     /// The fence must stay, because this member takes part in the takeover.
     #[error("kvctl is running on {0}")]
     Running(String),
+    /// `--prepare` or a takeover is using this directory.
+    #[error("{} is in use by another `kvctl etcd`", .0.display())]
+    Preparing(PathBuf),
     /// A preparation in this directory would leave etcd too little space.
     #[error("the disk of {} has too little free space for a preparation", .0.display())]
     NoSpace(PathBuf),
@@ -129,6 +132,7 @@ impl Error {
                  `etcdctl snapshot save` and `etcdutl snapshot restore`"
             }
             Error::Running(_) => "nothing was changed\nhint: stop kvctl on all members first",
+            Error::Preparing(_) => "hint: wait until `kvctl etcd --prepare` has ended, or stop it",
             Error::NoSpace(_) => "hint: `kvctl etcd --check` shows how much space the data needs",
             Error::Values(_) => {
                 "hint: check the disk of the data directory and its free space, then try again"

@@ -1,7 +1,6 @@
 //! Serves this member's ports until its server starts: the takeover at the peer port, probes at
 //! the listeners for metrics, and relays at those for clients.
 
-use std::collections::BTreeSet;
 use std::convert::Infallible;
 use std::io::{self, Write};
 use std::net::SocketAddr;
@@ -24,13 +23,12 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::task::{JoinSet, spawn_blocking, spawn_local};
 use tokio::time::{sleep, timeout};
 use tokio_rustls::TlsAcceptor;
-use tokio_rustls::rustls::ClientConfig;
 
 use super::error::Error;
 use super::launch::Options;
 use super::messages::{CHECKPOINT, Checksum};
 use super::peers::{MESSAGE_BYTES_MAX, Peers};
-use super::relay;
+use super::relay::{self, AddedTls};
 use super::states::Summed;
 use super::voter::Voter;
 use super::waiting::is_ready;
@@ -50,8 +48,7 @@ pub(super) struct Ports {
     clients: Vec<HttpUrl>,
     metrics: Vec<HttpUrl>,
     tls: Rc<StandaloneTls>,
-    /// See [`StandaloneTls::for_relaying`].
-    relay_tls: Option<Rc<ClientConfig>>,
+    relay_tls: Option<Rc<AddedTls>>,
 }
 
 impl Ports {
@@ -59,7 +56,6 @@ impl Ports {
         options: &Options,
         server: Option<&ServerConfig>,
         tls: StandaloneTls,
-        users: &BTreeSet<String>,
     ) -> Ports {
         let tcp =
             |urls: &[HttpUrl]| Vec::from_iter(urls.iter().filter(|url| !url.is_unix).cloned());
@@ -67,7 +63,7 @@ impl Ports {
             options: options.clone(),
             clients: tcp(server.map_or(&[], ServerConfig::http_listeners)),
             metrics: tcp(server.map_or(&[], |server| &server.metrics_listen)),
-            relay_tls: tls.for_relaying(|name| users.contains(name)).map(Rc::new),
+            relay_tls: AddedTls::new(&tls).map(Rc::new),
             tls: Rc::new(tls),
         }
     }

@@ -89,7 +89,7 @@ pub(super) struct Plan {
     /// The position of the state in the new log.
     pub(super) index: u64,
     pub(super) term: u64,
-    /// That of its self-contained snapshot, or the default if each member has a checkpoint.
+    /// The checksum of its self-contained snapshot, or the default if each member has a checkpoint.
     pub(super) state: Checksum,
 }
 

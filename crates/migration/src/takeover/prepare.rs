@@ -31,7 +31,7 @@ pub fn prepare(options: &Options, mut on_read: impl FnMut(u64, u64)) -> Result<S
     let opened = File::open(&path).and_then(|file| Ok((file.metadata()?.len(), file)));
     let (database_bytes, file) = opened.map_err(|error| Error::file("read", &path, &error))?;
     let failed = |error: io::Error| match error.kind() {
-        io::ErrorKind::WouldBlock => Error::InUse(values.clone()),
+        io::ErrorKind::WouldBlock => Error::Preparing(values.clone()),
         io::ErrorKind::StorageFull => Error::NoSpace(values.clone()),
         _ => Error::file("write to", &values, &error),
     };
@@ -45,7 +45,7 @@ pub fn prepare(options: &Options, mut on_read: impl FnMut(u64, u64)) -> Result<S
             on_read(keys.version_bytes, database_bytes);
             let added = import.as_mut().map(|import| match space.is_short(keys.version_bytes) {
                 true => Err(io::ErrorKind::StorageFull.into()),
-                false => import.add_version(version),
+                false => import.add_version(version).map_err(io::Error::other),
             });
             if let Ok(Err(error)) = added {
                 import = Err(error);

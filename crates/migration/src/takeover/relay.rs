@@ -1,30 +1,61 @@
 //! Passes the connections of clients to a member that still runs etcd, byte for byte. etcd checks
-//! their certificates and their logins as before.
+//! their logins, and the certificates of TLS clients. A plaintext connection may be given TLS.
 
+use std::future::pending;
 use std::io;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
+use http_body_util::{BodyExt, Full, Limited};
+use hyper::Request;
+use hyper::client::conn::http2::{SendRequest, handshake};
+use hyper::header::CONTENT_TYPE;
+use hyper_util::rt::{TokioExecutor, TokioIo};
 use kvstore::config::{Url, is_loopback, is_unspecified, port_of, with_port};
+use kvstore::server::StandaloneTls;
+use kvstore::store::auth::Auth;
 use kvstore::tls::server_name;
 use tokio::io::{AsyncReadExt, AsyncWriteExt, copy_bidirectional};
 use tokio::net::TcpStream;
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 use tokio_rustls::TlsConnector;
+use tokio_rustls::client::TlsStream;
 use tokio_rustls::rustls::ClientConfig;
 
 use super::messages::Peer;
-use super::peers::{Peers, Seen};
+use super::peers::{MESSAGE_BYTES_MAX, Peers, Seen};
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 const FIRST_BYTES_TIMEOUT: Duration = Duration::from_secs(30);
+const AUTH_PROBE_INTERVAL: Duration = Duration::from_millis(100);
+const AUTH_PROBE_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// How a plaintext client is relayed to an https URL.
+pub(super) struct AddedTls {
+    anonymous: ClientConfig,
+    /// It exists if clients need a certificate. The client has shown none, and must not get the
+    /// permissions of this one, so it is used only while auth is disabled.
+    with_certificate: Option<ClientConfig>,
+}
+
+impl AddedTls {
+    pub(super) fn new(tls: &StandaloneTls) -> Option<AddedTls> {
+        let with_certificate = tls.for_relaying_with_certificate();
+        Some(AddedTls { anonymous: tls.for_relaying()?, with_certificate })
+    }
+
+    pub(super) fn is_usable(&self, auth: &Auth) -> bool {
+        self.with_certificate.is_none() || !auth.is_enabled()
+    }
+}
 
 /// Closes the connection if no member has a client URL with the same scheme. With `added_tls`, a
 /// plaintext client is also relayed to an https URL.
 pub(super) async fn relay(
     mut client: TcpStream,
-    (has_tls, added_tls): (bool, Option<Rc<ClientConfig>>),
+    (has_tls, added_tls): (bool, Option<Rc<AddedTls>>),
     peers: Rc<Peers>,
 ) -> io::Result<()> {
     let addresses = |has_tls| {
@@ -44,18 +75,68 @@ pub(super) async fn relay(
     // The preface of HTTP/2 starts with `PRI`.
     let mut head = [0; 3];
     timeout(FIRST_BYTES_TIMEOUT, client.read_exact(&mut head)).await??;
-    let mut config = ClientConfig::clone(&tls);
-    config.alpn_protocols = vec![if head == *b"PRI" { "h2" } else { "http/1.1" }.into()];
-    let connector = TlsConnector::from(Arc::new(config));
+    let protocol = if head == *b"PRI" { "h2" } else { "http/1.1" };
     for address in addresses(true) {
-        let Some(host) = server_name(&address) else { continue };
-        let handshake = async { connector.connect(host, connect(&address).await?).await };
-        if let Ok(Ok(mut etcd)) = timeout(CONNECT_TIMEOUT, handshake).await {
-            etcd.write_all(&head).await?;
-            return copy_bidirectional(&mut client, &mut etcd).await.map(drop);
-        }
+        let (config, mut auth) = match &tls.with_certificate {
+            Some(config) => match AuthProbe::connect(config, &address).await {
+                Some(probe) => (config, Some(probe)),
+                None => continue,
+            },
+            None => (&tls.anonymous, None),
+        };
+        let Some(mut etcd) = connect_with_tls(config, &address, protocol).await else { continue };
+        etcd.write_all(&head).await?;
+        let auth_is_enabled = async {
+            let Some(probe) = &mut auth else { return pending().await };
+            while probe.is_auth_disabled().await {
+                sleep(AUTH_PROBE_INTERVAL).await;
+            }
+        };
+        return tokio::select! {
+            copied = copy_bidirectional(&mut client, &mut etcd) => copied.map(drop),
+            () = auth_is_enabled => Ok(()),
+        };
     }
     Ok(())
+}
+
+/// A connection on which etcd has reported that auth is disabled.
+struct AuthProbe(SendRequest<Full<Bytes>>, String);
+
+impl AuthProbe {
+    async fn connect(config: &ClientConfig, address: &str) -> Option<AuthProbe> {
+        let socket = TokioIo::new(connect_with_tls(config, address, "h2").await?);
+        let (sender, connection) = handshake(TokioExecutor::new(), socket).await.ok()?;
+        tokio::spawn(connection);
+        let url = Url { has_tls: true, address: address.to_owned() };
+        let mut probe = AuthProbe(sender, format!("{url}/etcdserverpb.Auth/Authenticate"));
+        probe.is_auth_disabled().await.then_some(probe)
+    }
+
+    /// Tries to log in without a name, because etcd 3.4 has no request for the status of auth.
+    async fn is_auth_disabled(&mut self) -> bool {
+        let request = Request::post(&self.1).header(CONTENT_TYPE, "application/grpc");
+        let Ok(request) = request.body(Full::from(vec![0; 5])) else { return false };
+        let message = async {
+            let (head, body) = self.0.send_request(request).await.ok()?.into_parts();
+            let body = Limited::new(body, MESSAGE_BYTES_MAX).collect().await.ok()?;
+            body.trailers().unwrap_or(&head.headers).get("grpc-message").cloned()
+        };
+        let message = timeout(AUTH_PROBE_TIMEOUT, message).await.ok().flatten();
+        message.is_some_and(|it| it == "etcdserver: authentication is not enabled")
+    }
+}
+
+async fn connect_with_tls(
+    config: &ClientConfig,
+    address: &str,
+    protocol: &str,
+) -> Option<TlsStream<TcpStream>> {
+    let mut config = config.clone();
+    config.alpn_protocols = vec![protocol.into()];
+    let (connector, host) = (TlsConnector::from(Arc::new(config)), server_name(address)?);
+    let handshake = async { connector.connect(host, connect(address).await?).await };
+    timeout(CONNECT_TIMEOUT, handshake).await.ok()?.ok()
 }
 
 async fn connect(address: &str) -> io::Result<TcpStream> {

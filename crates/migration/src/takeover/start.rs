@@ -1,6 +1,5 @@
 //! The steps of a takeover at the start of a server.
 
-use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Instant;
@@ -51,8 +50,6 @@ struct Surveyed {
     /// This member's own plan, or why it has none. It needs none once it has accepted one.
     own: Result<Option<Plan>, Error>,
     messages: Vec<(Level, String)>,
-    /// The names of etcd's users.
-    users: BTreeSet<String>,
 }
 
 /// Gives the disk space back if the takeover ends before the fence.
@@ -93,9 +90,9 @@ impl Takeover {
         let states = Cleanup(Arc::new(States::new(directory)));
         let (has_lost_state, surveyed) = match stored {
             Some(record) if record.acceptor.accepted().or(record.decided.as_ref()).is_some() => {
-                let (own, (messages, users)) = (Ok(None), Default::default());
+                let (own, messages) = (Ok(None), Vec::new());
                 let has_lost_state = has_lost_state(options, &record, &states.0)?;
-                (has_lost_state, Surveyed { record, own, messages, users })
+                (has_lost_state, Surveyed { record, own, messages })
             }
             _ => (false, survey((options, flags), &lock, &states.0, stored)?),
         };
@@ -117,11 +114,10 @@ impl Takeover {
     /// takeover continues at the next start.
     pub async fn run(self, progress: OnProgress<'_>) -> Result<(), Error> {
         let Takeover { options, _lock, states, surveyed, has_lost_state, config, tls } = self;
-        let Surveyed { record, own, messages, users } = surveyed;
+        let Surveyed { record, own, messages } = surveyed;
         messages.iter().for_each(|(level, text)| progress(Progress::Log(*level, text)));
         let peers = Rc::new(Peers::new(&tls));
-        let ports =
-            Ports::new(&options, config.server(&Identity::of(&record).id).ok(), tls, &users);
+        let ports = Ports::new(&options, config.server(&Identity::of(&record).id).ok(), tls);
         let voter = Rc::new(Voter::new(options.directory(), Arc::clone(&states.0), record));
         let steps = async {
             let plan = match own {
@@ -197,9 +193,7 @@ fn survey(
             .push((Level::Info, format!("converted {all} in {took:.1?}; {reused} were prepared")));
         Ok(Some(plan))
     });
-    let users =
-        survey.source.contents.state.auth().users().map(|it| it.name().to_owned()).collect();
-    Ok(Surveyed { record, own, messages, users })
+    Ok(Surveyed { record, own, messages })
 }
 
 async fn install(

@@ -7,7 +7,6 @@
 use std::fs::{self, File};
 use std::io::{self, BufRead, BufReader, Read, Write};
 use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
-use std::time::Duration;
 
 use kvstore::config::FullConfig;
 use kvstore::server::{Pace, Staging, restore_member};
@@ -20,7 +19,6 @@ use super::messages::{Checksum, Peer, Plan};
 use super::peers::MESSAGE_BYTES_MAX;
 
 const EXTENSION: &str = "state";
-const LOCK_INTERVAL: Duration = Duration::from_millis(50);
 
 #[derive(Debug)]
 pub(super) struct States {
@@ -29,6 +27,8 @@ pub(super) struct States {
     staging: OnceLock<Staging>,
     /// This member's own plan, until its checkpoint replaces the store.
     own: Mutex<Option<(Plan, Store)>>,
+    /// Why that checkpoint could not be written.
+    failure: OnceLock<Error>,
 }
 
 fn name(plan: &Plan) -> String {
@@ -37,23 +37,41 @@ fn name(plan: &Plan) -> String {
 
 impl States {
     pub(super) fn new(directory: Directory) -> States {
-        States { directory, staging: OnceLock::new(), own: Mutex::default() }
+        States {
+            directory,
+            staging: OnceLock::new(),
+            own: Mutex::default(),
+            failure: OnceLock::new(),
+        }
     }
 
-    /// Opens the value files, after a preparation that is still running has ended.
+    /// Opens the value files.
     pub(super) fn staging(&self) -> Result<&Staging, Error> {
-        loop {
-            if let Some(staging) = self.staging.get() {
-                return Ok(staging);
-            }
-            match Staging::open(&self.directory.values(), Pace::Urgent) {
-                Ok(staging) => drop(self.staging.set(staging)),
-                Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
-                    std::thread::sleep(LOCK_INTERVAL);
-                }
-                Err(error) => return Err(self.failed("open", &error)),
-            }
+        if let Some(staging) = self.staging.get() {
+            return Ok(staging);
         }
+        let path = self.directory.values();
+        let opened = Staging::open(&path, Pace::Urgent).or_else(|error| match error.kind() {
+            // Another user has prepared them, and they are only a cache.
+            io::ErrorKind::PermissionDenied if !self.directory.is_fenced() => {
+                fs::rename(&path, path.with_extension("unreadable"))?;
+                Staging::open(&path, Pace::Urgent)
+            }
+            _ => Err(error),
+        });
+        match opened {
+            Ok(staging) => Ok(self.staging.get_or_init(|| staging)),
+            Err(error) if error.kind() == io::ErrorKind::WouldBlock => Err(Error::Preparing(path)),
+            Err(error) => Err(self.failed("open", &error)),
+        }
+    }
+
+    /// Fails once files are gone or cannot be written. The next start converts the data again.
+    pub(super) fn check(&self) -> Result<(), Error> {
+        let exists =
+            self.staging.get().map_or(Ok(()), |_| self.directory.values().metadata().map(drop));
+        exists.map_err(|error| self.failed("read", &error))?;
+        self.failure.get().cloned().map_or(Ok(()), Err)
     }
 
     fn failed(&self, doing: &'static str, error: &io::Error) -> Error {
@@ -96,7 +114,8 @@ impl States {
     /// Frees the memory of the own state, so that the state of another member fits.
     pub(super) fn unload(&self) -> Result<(), Error> {
         let mut own = self.own();
-        own.iter().try_for_each(|(plan, store)| self.save_store(plan, store))?;
+        let saved = own.iter().try_for_each(|(plan, store)| self.save_store(plan, store));
+        saved.inspect_err(|error| drop(self.failure.set(error.clone())))?;
         *own = None;
         Ok(())
     }
@@ -122,7 +141,7 @@ impl States {
         saved.map_err(|error| self.failed("write to", &error))
     }
 
-    /// Makes it durable as a self-contained snapshot, and returns the plan with its checksum.
+    /// Makes that state durable as a self-contained snapshot, and returns the plan with its checksum.
     pub(super) fn save_self_contained(&self, plan: &Plan) -> Result<Plan, Error> {
         let (directory, store) = (&self.directory, self.load(plan)?);
         let path = directory.state(plan.id);
@@ -191,6 +210,10 @@ impl States {
         // The server loads the state again, and need not wait until this copy is freed.
         let own = self.own().take();
         let _ = std::thread::Builder::new().spawn(move || drop(own));
+        if accepted.is_some_and(|plan| !plan.has_checkpoints()) {
+            // The copy of the self-contained state needs the space of the value files.
+            let _ = fs::remove_dir_all(self.directory.values());
+        }
         let installed = match accepted {
             Some(plan) if plan.has_checkpoints() => {
                 self.staging()?.install(&name(plan), &path, config, member)

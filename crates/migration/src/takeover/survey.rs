@@ -13,6 +13,9 @@ use super::messages::{Origin, Peer, Record};
 use super::source::{DRAIN, Lock, Source};
 use crate::database::{Member, SERVER_BYTES};
 
+/// The segments of a new log, and the reserve for checkpoints.
+const SERVER_DISK_BYTES: u64 = 2 * SERVER_BYTES;
+
 /// The amount of a resource that is needed, and the amount that there is if that is known.
 pub(super) type Need = (u64, Option<u64>);
 
@@ -138,7 +141,7 @@ impl<'a> Survey<'a> {
         }
     }
 
-    /// Whether nothing speaks against converting the keys.
+    /// Whether no problem is known that would make a conversion useless.
     pub(super) fn may_convert(&self) -> bool {
         self.source.problems.is_empty() && self.disk.1.is_none_or(|free| free >= SERVER_BYTES)
     }
@@ -161,7 +164,7 @@ impl<'a> Survey<'a> {
             _ => keys.version_bytes.saturating_sub(directory.staged_bytes()),
         };
         // A member may have its own checkpoint and that of another one.
-        self.disk.0 = SERVER_BYTES + value_bytes + 2 * keys.checkpoint_bytes();
+        self.disk.0 = SERVER_DISK_BYTES + value_bytes + 2 * keys.checkpoint_bytes();
         self.memory.0 = keys.memory_bytes();
         let remedy = "add some, or run `etcdctl compact`";
         self.require("memory", self.memory, remedy);

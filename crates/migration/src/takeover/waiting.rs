@@ -32,7 +32,7 @@ pub(super) async fn until_decided(
     let (mut probed, mut reported) = (BTreeSet::new(), String::new());
     let (mut was_ready, mut is_unloaded) = (false, false);
     loop {
-        voter.check()?;
+        voter.check().and_then(|()| voter.states.check())?;
         let learned = decision(peers.seen.borrow().values());
         learned.map_or(Ok(()), |plan| voter.learn(&plan))?;
         if let Some(plan) = voter.record().decided.clone() {
@@ -72,7 +72,7 @@ pub(super) async fn until_decided(
         let text = describe(voter, peers, has_conflict);
         if is_complete && is_health_known(voter, peers) {
             if !std::mem::replace(&mut is_unloaded, true) {
-                // If this fails, it is repeated and reported when the checkpoint is needed.
+                // The next turn of this loop reports a failure.
                 let states = Arc::clone(&voter.states);
                 spawn_blocking(move || states.unload());
             }
@@ -166,6 +166,12 @@ fn describe(voter: &Voter, peers: &Peers, has_conflict: bool) -> String {
         .values()
         .map(|(peer, seen)| format!("{} {}", visible_short(peer.name.as_bytes()), seen.describe()));
     let members = Vec::from_iter(members).join("; ");
+    let kvctl = peers.waiting().into_iter().map(|(peer, _)| peer.id).chain([voter.record().me()]);
+    if !has_conflict && voter.record().acceptor.quorums().is_met_by(&kvctl.collect()) {
+        return format!(
+            "a majority runs kvctl ({members}); waiting for the member with the latest data"
+        );
+    }
     let state = match (has_conflict, voter.is_fenced(), etcd_has_quorum(voter, peers)) {
         _ if seen.values().any(|(_, seen)| *seen == Seen::Conflict(OUTDATED)) => {
             "Keep this member's data. Stop kvctl on all members, and run `kvctl etcd --unfence` on \

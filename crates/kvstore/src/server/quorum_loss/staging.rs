@@ -29,7 +29,7 @@ use crate::value_files::{Catalog, RestoredFiles, ValueFiles, ValueImport, ValueO
 const CATALOG: &str = "catalog";
 const SNAPSHOTS: &str = "snapshots";
 
-/// Each of them spends much of its time waiting for the disk.
+/// There are more threads than cores, because each one often waits for the disk.
 const URGENT_THREADS: usize = 4;
 
 /// How much of the machine an import uses.
@@ -53,10 +53,12 @@ pub struct Staging {
 /// What keeps value files on the disk, besides the stores.
 #[derive(Debug, Default)]
 struct Kept {
-    /// That of the file `catalog`. Its value files are verified before they are used.
+    /// The contents of the file `catalog`. Its value files are verified before they are used.
     saved: Arc<Catalog>,
-    /// That of the last import, and the revision up to which it has all large values.
-    imported: (Arc<Catalog>, Revision),
+    /// The catalog of the last import.
+    imported: Arc<Catalog>,
+    /// The revision up to which that catalog has all large values.
+    imported_through: Revision,
     checkpoints: BTreeMap<String, Vec<Attachment>>,
 }
 
@@ -129,16 +131,18 @@ impl Staging {
     pub fn finish(&self, mut history: HistoryImport) -> Result<(Conversion, u64), ConversionError> {
         let values = history.values.take();
         let reused_bytes = values.as_ref().map_or(0, ValueImport::reused_bytes);
-        let catalog = values.map(ValueImport::finish).transpose()?.unwrap_or_default();
+        let catalog = values.map(ValueImport::finish).transpose();
+        let catalog = catalog.map_err(ConversionError::not_written)?.unwrap_or_default();
         let conversion = history.finish()?;
-        self.kept().imported = (Arc::new(catalog), conversion.store().revision());
+        let mut kept = self.kept();
+        (kept.imported, kept.imported_through) = (Arc::new(catalog), conversion.store().revision());
         Ok((conversion, reused_bytes))
     }
 
     /// The revision up to which another member need not [send](Self::send) large values.
     #[must_use]
     pub fn values_through(&self) -> Revision {
-        self.kept().imported.1
+        self.kept().imported_through
     }
 
     /// Writes a store for a member that has the large values up to this revision.
@@ -166,8 +170,7 @@ impl Staging {
         point: &SnapshotPoint,
         input: &mut dyn Read,
     ) -> io::Result<()> {
-        let files =
-            RestoredFiles::of_catalog(self.new_files(), Arc::clone(&self.kept().imported.0));
+        let files = RestoredFiles::of_catalog(self.new_files(), Arc::clone(&self.kept().imported));
         let received = checkpoint::load_or_fail(input, files).and_then(|store| {
             match store.applied() == point.position.index.0 {
                 true => self.save(name, point, &store),
@@ -175,7 +178,7 @@ impl Staging {
             }
         });
         if received.as_ref().is_err_and(|error| error.kind() != io::ErrorKind::UnexpectedEof) {
-            self.kept().imported.1 = Revision::default();
+            self.kept().imported_through = Revision::default();
         }
         received
     }
@@ -193,10 +196,12 @@ impl Staging {
         Ok(())
     }
 
-    /// Whether this process has saved or verified the checkpoint.
+    /// Whether this process has saved or verified the checkpoint, and all its files still exist.
     #[must_use]
     pub fn has(&self, name: &str) -> bool {
-        self.kept().checkpoints.contains_key(name)
+        let listed = self.kept().checkpoints.get(name).cloned();
+        listed.is_some_and(|it| self.snapshots.require(&it).is_ok())
+            && self.path.join(name).exists()
     }
 
     /// Loads a checkpoint.
@@ -220,7 +225,7 @@ impl Staging {
         Ok(())
     }
 
-    /// Gives up a checkpoint.
+    /// Removes a checkpoint.
     pub fn discard(&self, name: &str) {
         self.kept().checkpoints.remove(name);
         // A file that stays is removed with the directory.
@@ -252,7 +257,7 @@ impl Staging {
     /// Links the files of the last import into the directory of a member that has no state yet. Its
     /// leader sends only the files that it lacks.
     pub fn offer_values(&self, directory: &Path) {
-        for path in self.kept().imported.0.listed.iter().map(Attachment::path) {
+        for path in self.kept().imported.listed.iter().map(Attachment::path) {
             let name = Path::new(&path).file_name().unwrap_or_default();
             // A file that is missing is sent.
             let _ = fs::hard_link(self.path.join(name), directory.join(SNAPSHOTS).join(name));
@@ -276,7 +281,10 @@ impl Staging {
         let link = |from: &str, to: &str| {
             let (from, to) = (self.path.join(from), directory.join(SNAPSHOTS).join(to));
             // Some file systems have no hard links.
-            let copy = |_| fs::copy(&from, &to).and_then(|_| File::open(&to)?.sync_all());
+            let copy = |_| {
+                let mut file = File::create_new(&to)?;
+                io::copy(&mut File::open(&from)?, &mut file).and_then(|_| file.sync_all())
+            };
             fs::hard_link(&from, &to).or_else(copy)
         };
         let options = offline_log_options(config)?;

@@ -81,31 +81,34 @@ impl StandaloneTls {
         self.server_config(Purpose::Metrics)
     }
 
-    /// For connections to the client port of another member, on behalf of a plaintext client.
-    ///
-    /// That client has shown no certificate, so it must not get the permissions of one. A
-    /// certificate of this server is used only if `is_user` rejects its common name.
+    /// For connections to the client port of another member. They show no certificate.
     #[must_use]
-    pub fn for_relaying(&self, is_user: impl Fn(&str) -> bool) -> Option<ClientConfig> {
-        let tls = self.tls.as_ref()?;
-        let (credentials, http) = (tls.credentials(), tls.paths.http.as_ref()?);
-        let dialer = |own: &ProfilePaths| {
-            let (identity, allowed) = (own.identity.clone(), Default::default());
-            let paths = ProfilePaths { identity, allowed, ..http.clone() };
-            Dialer::new(&paths, &credentials.files, &tls.paths.protocol, &tls.names).ok()
-        };
-        let is_usable = |dialer: &Dialer| {
-            let name = dialer.identity.info().map(|it| it.common_name.unwrap_or_default());
-            credentials.verify(Purpose::Http, dialer.identity.chain()).is_ok()
-                && (http.ca.is_none() || name.is_some_and(|name| !is_user(&name)))
-        };
-        let dialer =
-            [http].into_iter().chain(&tls.paths.dial).filter_map(dialer).find(is_usable)?;
+    pub fn for_relaying(&self) -> Option<ClientConfig> {
+        let dialer = self.client_dialer(self.tls.as_ref()?.paths.http.as_ref()?)?;
         let mut config = ClientConfig::clone(&dialer.config);
-        if http.ca.is_none() {
-            config.client_auth_cert_resolver = Arc::new(NoCertificate);
-        }
+        config.client_auth_cert_resolver = Arc::new(NoCertificate);
         Some(config)
+    }
+
+    /// The same with a certificate that this server would accept from a client, if it requires one.
+    /// With auth, such a connection has the permissions of that certificate's common name.
+    #[must_use]
+    pub fn for_relaying_with_certificate(&self) -> Option<ClientConfig> {
+        let tls = self.tls.as_ref()?;
+        let http = tls.paths.http.as_ref().filter(|http| http.ca.is_some())?;
+        let mut dialers =
+            [http].into_iter().chain(&tls.paths.dial).filter_map(|it| self.client_dialer(it));
+        let is_accepted =
+            |it: &Dialer| tls.credentials().verify(Purpose::Http, it.identity.chain()).is_ok();
+        dialers.find(is_accepted).map(|dialer| ClientConfig::clone(&dialer.config))
+    }
+
+    /// It has the identity of `own`, and trusts the CAs for clients.
+    fn client_dialer(&self, own: &ProfilePaths) -> Option<Dialer> {
+        let tls = self.tls.as_ref()?;
+        let (identity, allowed) = (own.identity.clone(), Default::default());
+        let paths = ProfilePaths { identity, allowed, ..tls.paths.http.clone()? };
+        Dialer::new(&paths, &tls.credentials().files, &tls.paths.protocol, &tls.names).ok()
     }
 
     /// Whether the certificates of a peer are valid, and name its address `source` or the host of

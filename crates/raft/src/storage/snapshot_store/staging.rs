@@ -54,12 +54,19 @@ impl StagedSnapshots {
         (version, listed): (u16, &[Attachment]),
         state: impl FnOnce(&mut dyn Write) -> io::Result<()>,
     ) -> io::Result<()> {
-        let ids = listed.iter().map(Attachment::id).collect();
-        let is_complete = || match self.attachments().lacking(ids)?.first() {
+        let is_complete = || self.require(listed);
+        self.0.write_next(point, (version, listed), state, is_complete, name).map(drop)
+    }
+
+    /// Checks that these attachments exist, without reading them.
+    ///
+    /// # Errors
+    /// One of them is missing, or is known to be damaged.
+    pub fn require(&self, listed: &[Attachment]) -> io::Result<()> {
+        match self.attachments().lacking(listed.iter().map(Attachment::id).collect())?.first() {
             Some(id) => Err(io::Error::other(format!("{} is missing", id.name(EXTENSION)))),
             None => Ok(()),
-        };
-        self.0.write_next(point, (version, listed), state, is_complete, name).map(drop)
+        }
     }
 
     /// Passes the state of a snapshot and its attachments to `read`, which must consume the state.

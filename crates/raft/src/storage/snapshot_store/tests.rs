@@ -105,3 +105,17 @@ fn a_snapshot_is_received_only_as_what_was_offered() {
     assert_eq!(text, Text(vec![b'a'; 600]));
     assert_eq!(store.list().unwrap(), [Stored { position: AT, origin: Origin::Received }]);
 }
+
+#[test]
+fn the_reserve_does_not_count_twice_while_a_snapshot_is_verified() {
+    let (medium, store) = store();
+    medium.set_room(Some(100_000));
+    store.reserve_space(50_000).unwrap();
+    let before = store.available_bytes();
+    let point = SnapshotPoint { position: AT, configuration: Configuration::default() };
+    let test = || {
+        assert!(store.available_bytes() < before, "{} of {before}", store.available_bytes());
+        Ok(())
+    };
+    store.write_tested(&point, (0, &[]), |out| out.write_all(b"state"), test).unwrap();
+}
