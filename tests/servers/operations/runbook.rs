@@ -16,8 +16,9 @@ use crate::http_cluster::PROGRAM as KVCTL;
 use writer::while_writing;
 
 /// Sections whose steps cannot be run as they are written, and the suites that cover them.
-const COVERED_ELSEWHERE: [(&str, &str); 9] = [
+const COVERED_ELSEWHERE: [(&str, &str); 10] = [
     ("Back up continuously", "tests/servers/backup/archive.rs"),
+    ("Back up a stopped server", "tests/system/takeover/way_back.rs"),
     ("Extract a moment", "tests/servers/backup/archive.rs"),
     ("Undo a mistake", "tests/servers/backup/revert.rs"),
     ("Change a member's address", "tests/servers/moved.rs"),

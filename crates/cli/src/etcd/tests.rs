@@ -55,6 +55,21 @@ fn keepalive_flags_have_the_meaning_that_they_have_in_etcd() {
 }
 
 #[test]
+fn a_variable_that_some_release_of_etcd_ignores_is_no_error() {
+    let is_accepted = |name: &str, value: &str| {
+        let flags = parse(&["--watch-progress-notify-interval=5s"]).unwrap();
+        let variables = Variables::new([(name.into(), value.into())]);
+        let settings = policy::effective(flags, &variables, &mut Vec::new());
+        settings.is_ok_and(|settings| !settings.is_set("log-output"))
+    };
+    assert!(is_accepted("ETCD_DEBUG", "no") && is_accepted("ETCD_LOG_OUTPUT", "/etcd.log"));
+    assert!(is_accepted("ETCD_PROXY", "false") && !is_accepted("ETCD_PROXY", "on"));
+    assert!(is_accepted("ETCD_EXPERIMENTAL_WATCH_PROGRESS_NOTIFY_INTERVAL", "5s"));
+    assert!(!is_accepted("ETCD_EXPERIMENTAL_WATCH_PROGRESS_NOTIFY_INTERVAL", "6s"));
+    assert!(!is_accepted("ETCD_WATCH_PROGRESS_NOTIFY_INTERVAL", "5s"));
+}
+
+#[test]
 fn derived_names_never_change() {
     assert_eq!(server_id("cp-1.example.com"), "cp-1.example.com");
     assert_eq!(

@@ -299,6 +299,25 @@ async fn connection_of(id: &str, credential: Option<PeerCredential>) -> Rc<OpenC
 }
 
 #[tokio::test]
+async fn a_listed_server_that_still_requests_to_join_is_sent_the_members() {
+    let server = only_member(&SimDisk::new());
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let socket = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
+    let (mut other_end, _) = listener.accept().await.unwrap();
+    socket.writable().await.unwrap();
+    let session = PeerSession::new(server.borrow().local.me, hello(1).epoch.into(), None);
+    let connection = OpenConnection::new(Rc::new(BufferedSocket::new(socket)), session, None);
+    {
+        let Server { peers, local, events, .. } = &mut *server.borrow_mut();
+        let joining = BootstrapStatus::Joining { address: "127.0.0.1:10000".to_owned() };
+        peers.on_non_member(local, events, &connection, &joining);
+    }
+    connection.socket.flush();
+    connection.socket.end_writing().unwrap();
+    assert!(tokio::io::AsyncReadExt::read_u8(&mut other_end).await.is_ok());
+}
+
+#[tokio::test]
 async fn a_configured_name_does_not_let_its_holder_choose_an_id() {
     let server = only_member(&SimDisk::new());
     let credential = || holder("any", Profile::Server("www.example"));

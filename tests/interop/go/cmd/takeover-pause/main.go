@@ -41,6 +41,8 @@ func main() {
 	flag.Parse()
 	options := cluster.Options{System: cluster.Etcd, Members: *members}
 	options.EtcdFlags = []string{fmt.Sprint("--quota-backend-bytes=", int64(*megabytes)*3e6+2e9)}
+	// One entry has 100 puts. With the default counts, etcd would keep all data in memory twice.
+	options.EtcdFlags = append(options.EtcdFlags, "--snapshot-count=100", "--snapshot-catchup-entries=50")
 	if err := suite.WithCluster(options, run); err != nil {
 		fmt.Fprintln(os.Stderr, "error:", err)
 		os.Exit(1)

@@ -15,7 +15,7 @@ import (
 )
 
 // Enabled is the flag -prepare.
-var Enabled = flag.Bool("prepare", false,
+var Enabled = flag.Bool("prepare", true,
 	"run `kvctl etcd --prepare` on some members before a takeover, and damage some of the results")
 
 // Random returns the source for the choices about preparations. It is separate from a suite's own
