@@ -202,7 +202,8 @@ impl Reader {
             let padded = Bytes::from(read_at_most(&mut input, bytes + padding)?);
             if (padded.len() as u64) < bytes + padding {
                 let what = "truncated record";
-                return if self.has_records(&padded) { Err(corrupt(what)) } else { torn(what) };
+                let is_damaged = (padded.len() as u64) < bytes && self.has_records(&padded);
+                return if is_damaged { Err(corrupt(what)) } else { torn(what) };
             }
             match self.verify(padded.slice(..bytes as usize)) {
                 Some(record) => self.add(record).map_err(corrupt)?,
@@ -266,7 +267,7 @@ impl Reader {
             })
     }
 
-    /// Whether the bytes after a frame start with the next record, whatever size the frame declares.
+    /// Whether the bytes after a frame start with the next record, whatever its declared size.
     fn starts_with_record(&self, rest: &Bytes) -> bool {
         let (mut first, mut fields) = (Record::default(), rest.clone());
         let is_complete = (0..3).all(|_| {

@@ -43,7 +43,7 @@ struct Verdicts {
     files: Vec<(AtomicBool, OnceLock<bool>)>,
 }
 
-/// The threads must end with the import, so that none writes a file after its directory was cleared.
+/// The threads must end with the import, so that none writes to a directory that was cleared.
 #[derive(Debug)]
 struct Writers(Vec<JoinHandle<io::Result<()>>>);
 

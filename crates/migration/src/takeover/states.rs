@@ -141,7 +141,7 @@ impl States {
         saved.map_err(|error| self.failed("write to", &error))
     }
 
-    /// Makes that state durable as a self-contained snapshot, and returns the plan with its checksum.
+    /// Makes that state durable as a self-contained snapshot. The result has its checksum.
     pub(super) fn save_self_contained(&self, plan: &Plan) -> Result<Plan, Error> {
         let (directory, store) = (&self.directory, self.load(plan)?);
         let path = directory.state(plan.id);
