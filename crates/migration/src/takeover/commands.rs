@@ -1,6 +1,6 @@
 //! `--check` and `--unfence`.
 
-use kvstore::config::{HttpUrl, Scheme, ServerConfig, Url, format_size as size};
+use kvstore::config::format_size as size;
 use kvstore::escape::visible_short;
 use kvstore::server::{Pace, Staging, StandaloneTls};
 
@@ -8,7 +8,6 @@ use super::error::Error;
 use super::launch::{Flags, Identity, Options};
 use super::messages::{Peer, Record};
 use super::peers::{Peers, Seen};
-use super::relay::{AddedTls, targets};
 use super::source::Lock;
 use super::survey::{Need, Survey};
 
@@ -40,7 +39,8 @@ pub async fn check(
     // Invalid flags or certificates are among the problems.
     let seen = probe(flags, &survey.record).await.unwrap_or_default();
     describe_survey(&survey, &lock, &seen, lines);
-    let warnings = survey.warnings().into_iter().chain(relay_warnings(flags, &survey));
+    let tls = load_tls(flags, &survey.record).ok();
+    let warnings = survey.warnings().into_iter().chain(survey.relay_warnings(flags, tls.as_ref()));
     lines.extend(warnings.map(|text| format!("warning: {text}")));
     survey.verdict()?;
     let failing = seen.iter().filter(|(_, it)| matches!(it, Seen::Absent(_) | Seen::Conflict(_)));
@@ -100,39 +100,6 @@ fn describe_survey(
             peer.id
         )
     }));
-}
-
-/// What may keep this member's clients from being relayed.
-fn relay_warnings(flags: &dyn Flags, Survey { record, source, .. }: &Survey<'_>) -> Vec<String> {
-    let added_tls = load_tls(flags, record).ok().as_ref().and_then(AddedTls::new);
-    let may_add_tls = added_tls.is_some_and(|tls| tls.is_usable(source.contents.state.auth()));
-    let others = || record.members.iter().filter(|it| it.id != record.me() && !it.is_learner);
-    let lacks = |has_tls| others().all(|peer| targets(peer, has_tls).is_empty());
-    let is_closed = |url: &&Url| lacks(url.has_tls) && (!may_add_tls || lacks(true));
-    let identity = Identity::of(record);
-    let Ok(config) = flags.configure(&identity) else { return Vec::new() };
-    let listeners = config.server(&identity.id).map_or(&[][..], ServerConfig::http_listeners);
-    let url = |it: &HttpUrl| Url {
-        has_tls: it.scheme == Some(Scheme::Https),
-        address: it.address.clone(),
-    };
-    let urls = Vec::from_iter(listeners.iter().filter(|it| !it.is_unix).map(url));
-    let closed = urls.iter().filter(|_| others().count() > 1).filter(is_closed);
-    let warn = |url| {
-        format!(
-            "clients of {url} are not served until a majority runs kvctl, because no other member \
-             advertises a client URL to which they can be relayed"
-        )
-    };
-    let mut warnings = Vec::from_iter(closed.map(warn));
-    if others().count() > 1 && urls.iter().any(|url| url.has_tls) {
-        warnings.push(
-            "until a majority runs kvctl, TLS clients of this member get the certificate of \
-             another one, which must also name the host that they use"
-                .to_owned(),
-        );
-    }
-    warnings
 }
 
 fn describe((needed, found): Need, found_is: &str) -> String {

@@ -173,7 +173,9 @@ fn survey(
     let mut survey = Survey::new(options, flags, lock)?;
     let open = || states.remove_outdated(None).and_then(|()| states.staging());
     survey.read_keys(survey.may_convert().then(open).transpose()?)?;
-    let mut messages = Vec::from_iter(survey.warnings().into_iter().map(|it| (Level::Warn, it)));
+    let tls = flags.load_tls(&Identity::of(&survey.record), &options.data).ok();
+    let warnings = survey.warnings().into_iter().chain(survey.relay_warnings(flags, tls.as_ref()));
+    let mut messages = Vec::from_iter(warnings.map(|it| (Level::Warn, it)));
     let mut record = stored.unwrap_or_else(|| survey.record.clone());
     let ids = |record: &Record| Vec::from_iter(record.members.iter().map(|peer| peer.id));
     let own = survey.verdict().and_then(|()| {

@@ -1,8 +1,8 @@
 //! Finds every reason to refuse a takeover, before etcd's files are changed.
 
-use kvstore::config::{Url, format_size as size};
+use kvstore::config::{HttpUrl, Scheme, ServerConfig, Url, format_size as size};
 use kvstore::escape::visible_short;
-use kvstore::server::Staging;
+use kvstore::server::{Staging, StandaloneTls};
 use kvstore::store::{AlarmKind, Conversion, ConversionError};
 use raft::takeover::{Acceptor, LogEnd, Quorums};
 
@@ -10,6 +10,7 @@ use super::directory::{Directory, SpaceWatch, free_disk_bytes};
 use super::error::Error;
 use super::launch::{Flags, Identity, Options};
 use super::messages::{Origin, Peer, Record};
+use super::relay::{AddedTls, targets};
 use super::source::{DRAIN, Lock, Source};
 use crate::database::{Member, SERVER_BYTES};
 
@@ -257,6 +258,44 @@ impl<'a> Survey<'a> {
                 peer.id
             )
         }));
+        warnings
+    }
+
+    /// What may keep this member's clients from being relayed.
+    pub(super) fn relay_warnings(
+        &self,
+        flags: &dyn Flags,
+        tls: Option<&StandaloneTls>,
+    ) -> Vec<String> {
+        let Survey { record, source, .. } = self;
+        let added_tls = tls.and_then(AddedTls::new);
+        let may_add_tls = added_tls.is_some_and(|tls| tls.is_usable(source.contents.state.auth()));
+        let others = || record.members.iter().filter(|it| it.id != record.me() && !it.is_learner);
+        let lacks = |has_tls| others().all(|peer| targets(peer, has_tls).is_empty());
+        let is_closed = |url: &&Url| lacks(url.has_tls) && (!may_add_tls || lacks(true));
+        let identity = Identity::of(record);
+        let Ok(config) = flags.configure(&identity) else { return Vec::new() };
+        let listeners = config.server(&identity.id).map_or(&[][..], ServerConfig::http_listeners);
+        let url = |it: &HttpUrl| Url {
+            has_tls: it.scheme == Some(Scheme::Https),
+            address: it.address.clone(),
+        };
+        let urls = Vec::from_iter(listeners.iter().filter(|it| !it.is_unix).map(url));
+        let closed = urls.iter().filter(|_| others().count() > 1).filter(is_closed);
+        let warn = |url| {
+            format!(
+                "clients of {url} are not served until a majority runs kvctl, because no other member \
+                 advertises a client URL to which they can be relayed"
+            )
+        };
+        let mut warnings = Vec::from_iter(closed.map(warn));
+        if others().count() > 1 && urls.iter().any(|url| url.has_tls) {
+            warnings.push(
+                "until a majority runs kvctl, TLS clients of this member get the certificate of \
+                 another one, which must also name the host that they use"
+                    .to_owned(),
+            );
+        }
         warnings
     }
 

@@ -98,6 +98,9 @@ func (s *site) fetch(ctx context.Context, method, url, form string) (int, string
 func (s *site) await(members ...*member) error {
 	for _, m := range members {
 		for i, url := range s.clientURLs(m) {
+			if i > 0 && s.isPlaintextClosed {
+				continue
+			}
 			goal := "serve clients on its " + []string{"advertised URL", "additional http URL"}[i]
 			err := s.retry(m, goal, func(ctx context.Context) error {
 				// This fails at once while nothing listens, whereas the gRPC client would wait.

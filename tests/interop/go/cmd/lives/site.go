@@ -85,6 +85,8 @@ type site struct {
 	story []string
 	// label is the number of the current event, if there is one.
 	label string
+	// isPlaintextClosed means that `await` skips the additional http URL.
+	isPlaintextClosed bool
 }
 
 func newSite(l *life) (s *site, err error) {

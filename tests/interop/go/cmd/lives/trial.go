@@ -249,7 +249,11 @@ func (s *site) rollOut(program []string) error {
 		if isCold || 2*replaced == voters {
 			continue
 		}
-		if err := s.await(m); err != nil {
+		// A relay would need a certificate, which etcd would take for the login of the client.
+		s.isPlaintextClosed = s.life.has(auth) && s.life.has(clientCertificates)
+		err := s.await(m)
+		s.isPlaintextClosed = false
+		if err != nil {
 			return fmt.Errorf("during the rollout, %w", err)
 		}
 	}
