@@ -319,4 +319,10 @@ mod tests {
         let failures = Vec::from_iter(sweep::fault_seeds(0..4).filter_map(failure));
         assert_eq!(failures.first(), None, "{} seeds fail", failures.len());
     }
+
+    /// With this seed, a follower runs out of space while it still writes an older snapshot.
+    #[test]
+    fn a_full_follower_writes_another_snapshot_after_a_slow_one() {
+        assert_eq!(Cluster::new(128).run(), Ok(()));
+    }
 }

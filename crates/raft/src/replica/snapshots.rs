@@ -332,7 +332,8 @@ impl<M: StateMachine> Replica<M> {
     fn on_written(&mut self, result: Result<SnapshotId, SnapshotError>, took: Duration) {
         match result {
             Ok(snapshot) => {
-                self.snapshots.space.on_written(self.node.status().snapshot_bytes);
+                let replaced_bytes = self.node.status().snapshot_bytes;
+                self.snapshots.space.on_written(snapshot.position.index, replaced_bytes);
                 self.snapshots.purge.on_written();
                 self.node.on_snapshot_written_and(snapshot, !self.spares_followers());
                 self.release_log_for_space();

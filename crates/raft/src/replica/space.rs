@@ -135,9 +135,11 @@ impl SpaceMonitor {
         self.unapplied_bytes
     }
 
-    /// A new snapshot has replaced one of this size.
-    pub(super) fn on_written(&mut self, replaced_bytes: u64) {
+    /// A new snapshot at `index` has replaced one of this size.
+    pub(super) fn on_written(&mut self, index: Index, replaced_bytes: u64) {
         self.replaced_bytes = replaced_bytes;
+        // The node forgets a request that it received while it wrote an older state.
+        self.early.tried_at.take_if(|requested| *requested > index);
     }
 
     /// The snapshots before the newest one are gone.
