@@ -325,4 +325,10 @@ mod tests {
     fn a_full_follower_writes_another_snapshot_after_a_slow_one() {
         assert_eq!(Cluster::new(128).run(), Ok(()));
     }
+
+    /// With this seed, one follower has no space for a put, and the other none for a snapshot.
+    #[test]
+    fn a_leader_yields_if_a_follower_has_no_space_for_its_snapshot() {
+        assert_eq!(Cluster::new(3072).run(), Ok(()));
+    }
 }

@@ -79,7 +79,8 @@ pub enum Message {
         verified: Index,
     },
     /// "I do not hold the position before those entries." If `hint` is that very position, it is
-    /// held, and there is no disk space for the entries.
+    /// held, and there is no disk space for the entries. A follower that has no space for a
+    /// snapshot sends the snapshot's position in both fields.
     AppendRejected {
         /// The position that was refused, to distinguish a late answer from a current one.
         previous: Index,

@@ -396,6 +396,11 @@ impl<M: StateMachine> Replica<M> {
                     let envelope = SnapshotEnvelope { from, to, snapshot, message };
                     self.snapshots.messages.push(envelope);
                 }
+                if let (SnapshotError::Write { source, .. }, Some(leader)) = (&error, from)
+                    && source.kind() == io::ErrorKind::StorageFull
+                {
+                    self.node.refuse_snapshot_for_space(leader, snapshot.position);
+                }
                 self.snapshots.receiver.pause();
                 let reason = error.to_string();
                 self.snapshots.events.push(SnapshotEvent::NotReceived { reason });

@@ -172,6 +172,14 @@ impl Node {
         }
     }
 
+    /// Tells the leader that its snapshot does not fit on this disk. Until it does, this follower
+    /// can no more commit an entry than one whose log is full.
+    pub(crate) fn refuse_snapshot_for_space(&mut self, leader: Member, snapshot: Position) {
+        if matches!(self.role, Role::Follower(_)) && self.leader() == Some(leader.id) {
+            self.send(leader, Message::AppendRejected { previous: snapshot.index, hint: snapshot });
+        }
+    }
+
     /// A follower has no disk space for the next entry. If so many have none that one of them can
     /// be elected, this leader steps down: it accepts commands that can never be committed.
     pub(in crate::node) fn on_follower_without_space(&mut self, from: Member) {
