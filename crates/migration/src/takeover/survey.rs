@@ -284,8 +284,8 @@ impl<'a> Survey<'a> {
         let closed = urls.iter().filter(|_| others().count() > 1).filter(is_closed);
         let warn = |url| {
             format!(
-                "clients of {url} are not served until a majority runs kvctl, because no other member \
-                 advertises a client URL to which they can be relayed"
+                "clients of {url} are not served until a majority runs kvctl, because no other \
+                 member advertises a client URL to which they can be relayed"
             )
         };
         let mut warnings = Vec::from_iter(closed.map(warn));
