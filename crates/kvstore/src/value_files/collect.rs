@@ -166,15 +166,17 @@ impl ValueFiles {
             if let Some(place) = value.place()
                 && let Some(content) = contents.get_mut(&place.file.id())
             {
-                content.push((place.offset, value));
+                // Equal files are one attachment, even if their bytes are divided into values
+                // differently. The offset alone therefore does not identify a value.
+                content.push(((place.offset, place.bytes, value.length()), value));
             }
         }
         let (mut batch, mut bytes) = (Batch::new(), 0);
         for mut content in victims.iter().filter_map(|victim| contents.remove(victim)) {
-            content.sort_by_key(|(offset, _)| *offset);
+            content.sort_by_key(|(extent, _)| *extent);
             // Versions that share a value must share its new place too.
             let groups = || content.chunk_by(|one, next| one.0 == next.0);
-            let length_of = |group: &[(u32, &Arc<StoredValue>)]| {
+            let length_of = |group: &[(_, &Arc<StoredValue>)]| {
                 group.first().map_or(0, |(_, value)| u64::from(value.length()))
             };
             let length: u64 = groups().map(length_of).sum();

@@ -93,6 +93,22 @@ fn similar_values_share_a_dictionary_and_random_ones_are_not_compressed() {
 }
 
 #[test]
+fn equal_files_with_different_values_are_collected_without_loss() {
+    let files = Directory::new(1000, 0).files();
+    let bytes = random(1, 300);
+    let write_file = |first_bytes: usize| {
+        let (first, garbage) = bytes.split_at(first_bytes);
+        let (first, _garbage) = (insert(&files, first), insert(&files, garbage));
+        files.flush().unwrap();
+        first
+    };
+    let values = [write_file(10), write_file(20)];
+    checkpoint(&files, &values);
+    assert!(files.usage().collected_bytes > 0);
+    assert_eq!(values.each_ref().map(read), [10, 20].map(|end| Some(bytes[..end].to_vec())));
+}
+
+#[test]
 fn a_value_that_dies_before_its_flush_is_never_written() {
     let files = Directory::new(1000, 0).files();
     let (dead, kept) = (insert(&files, &random(1, 96)), insert(&files, &random(2, 96)));
