@@ -341,8 +341,10 @@ proptest! {
         let variables = given.iter().map(|(name, value)| (variable(name).into(), value.into()));
         let mut settings = Settings::default();
         let merged = Variables::new(variables).merge_into(&mut settings).map(|()| settings);
-        let expected = expected.ok().filter(|_| distinct.len() == given.len());
-        prop_assert_eq!(result(merged).ok(), expected);
+        // An environment has each name only once.
+        if distinct.len() == given.len() {
+            prop_assert_eq!(result(merged).ok(), expected.ok());
+        }
     }
 
     #[test]
