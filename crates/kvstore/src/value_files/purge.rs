@@ -31,7 +31,11 @@ impl ValueFiles {
         for (file, mut places) in files.into_values() {
             places.sort_unstable();
             places.dedup();
-            if file.has_only(places.iter().map(|(_, bytes)| u64::from(*bytes)).sum()) {
+            // Equal files are one attachment, so values can overlap and leave other bytes unused.
+            let end = |(offset, bytes): &(u32, u32)| u64::from(*offset) + u64::from(*bytes);
+            let are_disjoint = places.is_sorted_by(|one, next| end(one) <= u64::from(next.0));
+            let bytes = places.iter().map(|(_, bytes)| u64::from(*bytes)).sum();
+            if are_disjoint && file.has_only(bytes) {
                 file.attachment().exempt_from_purge();
             }
         }

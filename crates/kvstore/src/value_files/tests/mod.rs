@@ -92,17 +92,30 @@ fn similar_values_share_a_dictionary_and_random_ones_are_not_compressed() {
     assert_eq!(file_bytes(|number| random(number, 2000)), 16 + 1200 * 2000);
 }
 
+/// Writes a file with `bytes` as two values, and keeps only the first.
+fn keep_start(files: &Arc<ValueFiles>, bytes: &[u8], kept_bytes: usize) -> Arc<StoredValue> {
+    let (kept, garbage) = bytes.split_at(kept_bytes);
+    let (kept, _garbage) = (insert(files, kept), insert(files, garbage));
+    files.flush().unwrap();
+    kept
+}
+
+#[test]
+fn a_purge_replaces_a_file_whose_values_overlap() {
+    let files = Directory::new(1000, 0).files();
+    let bytes = random(1, 300);
+    let values = [100, 200].map(|end| keep_start(&files, &bytes, end));
+    let old = values[0].place().unwrap().file;
+    files.attachments.request_purge();
+    checkpoint(&files, &values);
+    assert!(old.attachment().is_stale());
+}
+
 #[test]
 fn equal_files_with_different_values_are_collected_without_loss() {
     let files = Directory::new(1000, 0).files();
     let bytes = random(1, 300);
-    let write_file = |first_bytes: usize| {
-        let (first, garbage) = bytes.split_at(first_bytes);
-        let (first, _garbage) = (insert(&files, first), insert(&files, garbage));
-        files.flush().unwrap();
-        first
-    };
-    let values = [write_file(10), write_file(20)];
+    let values = [10, 20].map(|end| keep_start(&files, &bytes, end));
     checkpoint(&files, &values);
     assert!(files.usage().collected_bytes > 0);
     assert_eq!(values.each_ref().map(read), [10, 20].map(|end| Some(bytes[..end].to_vec())));
