@@ -15,7 +15,7 @@ use serde_json::{Value, json};
 /// The number of examples that are kept for each kind of finding.
 const EXAMPLES_MAX: usize = 5;
 
-/// A kind of finding. The kinds before `MissingLease` prevent a restore.
+/// A kind of finding. The kinds that have a remedy prevent a restore.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 #[allow(missing_docs, reason = "`describe` has the text of each kind")]
 pub enum Kind {
@@ -44,7 +44,28 @@ pub enum Kind {
 
 impl Kind {
     fn prevents_restore(self) -> bool {
-        self < Kind::MissingLease
+        self.remedy().is_some()
+    }
+
+    /// What the operator can do in etcd about a finding that prevents a restore.
+    fn remedy(self) -> Option<&'static str> {
+        Some(match self {
+            Kind::KeySize | Kind::ValueSize | Kind::KeyVersion | Kind::DataSize => {
+                "delete keys with `etcdctl del KEY`, then their history with \
+                 `etcdctl compact REVISION`"
+            }
+            Kind::LeaseCount => "let leases expire, or run `etcdctl lease revoke ID`",
+            Kind::UserCount => "delete users with `etcdctl user delete NAME`",
+            Kind::RoleCount => "delete roles with `etcdctl role delete NAME`",
+            Kind::Name => {
+                "add them under other names, then run `etcdctl user delete NAME` or \
+                 `etcdctl role delete NAME`"
+            }
+            Kind::RolesPerUser => "revoke roles with `etcdctl user revoke-role USER ROLE`",
+            Kind::RoleSize => "revoke permissions with `etcdctl role revoke-permission ROLE KEY`",
+            Kind::NoRoot => "run `etcdctl user grant-role root root`",
+            _ => return None,
+        })
     }
 
     /// The name in JSON, and the description.
@@ -130,6 +151,14 @@ impl Finding {
             _ if !self.has_items => format!("{what}: {examples}"),
             0 => format!("{what} ({}): {examples}", self.count),
             more => format!("{what} ({}): {examples}, and {more} more", self.count),
+        }
+    }
+
+    /// The same line, followed by what to do in etcd.
+    pub fn text_with_remedy(&self) -> String {
+        match self.kind.remedy() {
+            Some(remedy) => format!("{}; {remedy}", self.text()),
+            None => self.text(),
         }
     }
 

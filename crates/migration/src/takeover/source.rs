@@ -154,7 +154,7 @@ impl Source {
     ) -> Result<(), Error> {
         with_tables(&self.database, self.is_live, |it| self.contents.read_keys(it, on_version))?;
         let problems = self.contents.findings.problems();
-        self.problems.extend(problems.map(|it| format!("{}; change that in etcd", it.text())));
+        self.problems.extend(problems.map(|it| it.text_with_remedy()));
         Ok(())
     }
 

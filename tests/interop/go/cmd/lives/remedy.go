@@ -11,9 +11,6 @@ import (
 	"path/filepath"
 	"regexp"
 	"strings"
-
-	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
-	clientv3 "go.etcd.io/etcd/client/v3"
 )
 
 var (
@@ -23,8 +20,10 @@ var (
 	keyCommand = regexp.MustCompile("`([^`]*etcdctl [^`]*KEY[^`]*)`")
 	// restartFlag matches the remedy for keys that are already deleted.
 	restartFlag = regexp.MustCompile(`restart etcd once with .?(--[a-z-]+=\w+)`)
-	// nameRefusal matches a refusal that identifies longName, and tells the operator to change it.
-	nameRefusal = regexp.MustCompile(`names that .*` + longName[:20] + `.*(change that in etcd|etcdctl)`)
+	// nameRefusal matches a refusal that identifies longName.
+	nameRefusal = regexp.MustCompile(`names that .*` + longName[:20])
+	// nameCommand matches a command that is to be run for each name.
+	nameCommand = regexp.MustCompile("`(etcdctl [^`]*NAME)`")
 )
 
 // permittedCause returns why kvctl may refuse this cluster with this output, or "" if it may not.
@@ -49,20 +48,28 @@ func (s *site) runRemedy(output string) error {
 		return fmt.Errorf("etcd does not start after the refusal: %w", err)
 	}
 	if nameRefusal.MatchString(output) {
-		return s.deleteLongName()
+		return s.deleteLongName(output)
 	}
 	return s.deleteRefusedV2Keys(output)
 }
 
-func (s *site) deleteLongName() error {
-	s.tell("run the remedy: delete the user and the role with the long name")
+func (s *site) deleteLongName(output string) error {
+	templates := nameCommand.FindAllStringSubmatch(output, -1)
+	if templates == nil {
+		return errors.New("the refusal has no command\n" + output)
+	}
 	s.hasLongName = false
-	err := s.send("accept the remedy", []requests{func(ctx context.Context, c *clientv3.Client) error {
-		return errors.Join(
-			ignore(second(c.UserDelete(ctx, longName)), rpctypes.ErrUserNotFound),
-			ignore(second(c.RoleDelete(ctx, longName)), rpctypes.ErrRoleNotFound))
-	}})
-	return errors.Join(err, s.await(s.started()...))
+	var login []string
+	if s.life.has(auth) {
+		login = append(login, "ETCDCTL_USER=root:"+password("root"))
+	}
+	for _, template := range templates {
+		s.tell("run the remedy `%s`", template[1])
+		if err := s.runCommand(strings.ReplaceAll(template[1], "NAME", longName), login...); err != nil {
+			return err
+		}
+	}
+	return s.await(s.started()...)
 }
 
 func (s *site) deleteRefusedV2Keys(output string) error {
@@ -74,7 +81,7 @@ func (s *site) deleteRefusedV2Keys(output string) error {
 	for _, key := range v2Key.FindAllString(v2Refusal.FindStringSubmatch(output)[1], -1) {
 		command := strings.ReplaceAll(template[1], "KEY", key)
 		s.tell("run the remedy `%s`", command)
-		if err := s.runV2Command(command); err != nil {
+		if err := s.runCommand(command); err != nil {
 			return err
 		}
 		hasDeleted = hasDeleted || s.v2Keys[key]
@@ -90,20 +97,24 @@ func (s *site) deleteRefusedV2Keys(output string) error {
 	return s.await(s.started()...)
 }
 
-// runV2Command runs a command with the etcdctl of etcd 3.4, which has the v2 API.
-func (s *site) runV2Command(script string) error {
+// runCommand runs a command with the etcdctl of etcd 3.4, which has both APIs. The command may have
+// had its effect in an earlier attempt.
+func (s *site) runCommand(script string, variables ...string) error {
 	m := s.voters()[0]
 	return s.retry(m, "accept the remedy", func(ctx context.Context) error {
 		command := exec.CommandContext(ctx, "sh", "-c", script)
-		command.Env = []string{
+		command.Env = append([]string{
 			"PATH=" + filepath.Dir(releases[0].etcdutl) + ":" + os.Getenv("PATH"),
 			"ETCDCTL_ENDPOINTS=" + s.clientURLs(m)[0],
 			"ETCDCTL_CA_FILE=" + s.certificates.CA,
 			"ETCDCTL_CERT_FILE=" + s.certificates.Client.Cert,
 			"ETCDCTL_KEY_FILE=" + s.certificates.Client.Key,
-		}
+			"ETCDCTL_CACERT=" + s.certificates.CA,
+			"ETCDCTL_CERT=" + s.certificates.Client.Cert,
+			"ETCDCTL_KEY=" + s.certificates.Client.Key,
+		}, variables...)
 		output, err := command.CombinedOutput()
-		if err != nil && !strings.Contains(string(output), "Key not found") {
+		if err != nil && !strings.Contains(string(output), "not found") {
 			return fmt.Errorf("%w: %s", err, output)
 		}
 		return nil
