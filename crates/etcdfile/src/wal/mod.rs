@@ -195,7 +195,9 @@ impl Reader {
                 let what = "invalid size of a record";
                 return if self.has_records(&rest) { Err(corrupt(what)) } else { torn(what) };
             }
-            if bytes >= SKIPPED_BYTES_MIN && self.skip_applied(&mut input, bytes, padding)? {
+            // In the last segment, a damaged checksum could make the next record look torn.
+            let may_skip = !is_last && bytes >= SKIPPED_BYTES_MIN;
+            if may_skip && self.skip_applied(&mut input, bytes, padding)? {
                 offset += FRAME_BYTES + bytes + padding;
                 continue;
             }
@@ -221,6 +223,9 @@ impl Reader {
 
     /// Skips a record of this size, if it is a put or a transaction that the database has applied.
     /// With large values, such records can be as large as the whole database.
+    ///
+    /// Its checksum is not verified, so its term and index must follow from the previous entry.
+    /// They decide which member has the latest data.
     fn skip_applied(
         &mut self,
         input: &mut (impl Read + Seek),
@@ -239,7 +244,7 @@ impl Reader {
                 Some(([2, checksum, _], 3, _)),
                 Some(([0, term, index], 4, _)),
                 Some((_, PUT | TXN, _)),
-            ) if index <= self.applied && term <= COUNTER_MAX && self.checksum.is_some() => {
+            ) if index <= self.applied && self.successor() == Some((term, index)) => {
                 (self.checksum, self.records) = (Some(checksum as u32), self.records + 1);
                 self.add_entry(EtcdEntry { kind: NORMAL, term, index, data: Bytes::new() });
                 bytes + padding
@@ -247,6 +252,13 @@ impl Reader {
             _ => 0,
         };
         input.seek_relative(skipped.cast_signed() - head.len() as i64).map(|()| skipped > 0)
+    }
+
+    /// The term and the index of the next entry, unless the leader changes or sends a snapshot.
+    fn successor(&self) -> Option<(u64, u64)> {
+        let (_, last) = self.entries.last()?;
+        let is_current = self.snapshots.last().is_none_or(|(_, it)| it.index <= last.index);
+        is_current.then_some((last.term, last.index + 1))
     }
 
     /// Whether the bytes after an invalid frame continue the log. If so, they may have

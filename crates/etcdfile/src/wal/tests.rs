@@ -180,17 +180,43 @@ fn garbage_ends_the_log_unless_records_follow_it() {
     assert!(writer.read().is_err());
 }
 
-#[test]
-fn a_large_put_is_read_only_if_the_database_lacks_it() {
+/// An empty entry and two large puts, and the offset of the first put. Another segment follows.
+fn large_puts() -> (Writer, usize) {
     let mut writer = Writer::new();
+    writer.entry(3, 1, 0);
+    let offset = writer.segments[0].len();
     let put = [&[8, 1, 4 << 3 | 2, 0x80, 0x80, 2][..], &[7; 32 << 10]].concat();
-    for index in [1, 2] {
-        let entry = EtcdEntry { kind: 0, term: 1, index, data: put.clone().into() };
+    for index in [2, 3] {
+        let entry = EtcdEntry { kind: 0, term: 3, index, data: put.clone().into() };
         writer.record(2, entry.encode_to_vec());
     }
-    writer.segments[0][1000] ^= 1;
+    writer.cut();
+    (writer, offset)
+}
+
+#[test]
+fn a_large_put_is_read_only_if_the_database_lacks_it() {
+    let (mut writer, offset) = large_puts();
+    writer.segments[0][offset + 1000] ^= 1;
     assert!(writer.read().is_err());
-    writer.applied = 1;
-    let sizes = writer.read().unwrap().entries.into_iter().map(|entry| entry.data.len());
-    assert_eq!(Vec::from_iter(sizes), [0, put.len()]);
+    writer.applied = 2;
+    let is_read = writer.read().unwrap().entries.into_iter().map(|entry| !entry.data.is_empty());
+    assert_eq!(Vec::from_iter(is_read), [false, false, true]);
+}
+
+#[test]
+fn a_flipped_bit_in_a_skipped_put_does_not_move_the_end_of_the_log() {
+    for applied in [2, 3] {
+        let (mut writer, first) = large_puts();
+        let last = first + (writer.segments[0].len() - first) / 2;
+        writer.applied = applied;
+        for bit in last * 8..(last + 40) * 8 {
+            writer.segments[0][bit / 8] ^= 1 << (bit % 8);
+            if let Ok(log) = writer.read() {
+                assert_eq!(log.end(), (3, 3), "bit {bit}");
+                assert!(applied == 3 || !log.entries[2].data.is_empty(), "bit {bit}");
+            }
+            writer.segments[0][bit / 8] ^= 1 << (bit % 8);
+        }
+    }
 }
