@@ -247,7 +247,8 @@ impl<M: StateMachine> Replica<M> {
 
     /// Removes snapshots that a follower has finished fetching, or that a crash has left behind.
     fn remove_unneeded_snapshots(&mut self) {
-        // Attachments that are older than the first entry may be those of the leader's snapshot.
+        // A member that joins after a takeover starts with value files that no snapshot lists yet.
+        // They save the download of equal files in the leader's snapshot.
         if self.node.status().last <= Index(1) {
             return;
         }

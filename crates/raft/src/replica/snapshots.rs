@@ -335,7 +335,7 @@ impl<M: StateMachine> Replica<M> {
                 let replaced_bytes = self.node.status().snapshot_bytes;
                 self.snapshots.space.on_written(snapshot.position.index, replaced_bytes);
                 self.snapshots.purge.on_written();
-                self.node.on_snapshot_written_and(snapshot, !self.spares_followers());
+                self.node.record_written_snapshot(snapshot, !self.spares_followers());
                 self.release_log_for_space();
                 self.snapshots.reclaim.iter_mut().for_each(Reclaim::on_written);
                 let log_from = self.node.status().compacted.next();
@@ -370,10 +370,24 @@ impl<M: StateMachine> Replica<M> {
     }
 
     fn on_not_received(&mut self, snapshot: SnapshotId, error: &SnapshotError) {
-        if self.snapshots.receiver.end(snapshot).is_some() {
-            self.snapshots.receiver.pause();
-            self.snapshots.events.push(SnapshotEvent::NotReceived { reason: error.to_string() });
+        if let Some(from) = self.snapshots.receiver.end(snapshot) {
+            self.on_transfer_failed(snapshot, Some(from), error);
         }
+    }
+
+    fn on_transfer_failed(
+        &mut self,
+        snapshot: SnapshotId,
+        from: Option<Member>,
+        error: &SnapshotError,
+    ) {
+        if let (SnapshotError::Write { source, .. }, Some(leader)) = (error, from)
+            && source.kind() == io::ErrorKind::StorageFull
+        {
+            self.node.refuse_snapshot_for_space(leader, snapshot.position);
+        }
+        self.snapshots.receiver.pause();
+        self.snapshots.events.push(SnapshotEvent::NotReceived { reason: error.to_string() });
     }
 
     fn on_restored(
@@ -396,14 +410,7 @@ impl<M: StateMachine> Replica<M> {
                     let envelope = SnapshotEnvelope { from, to, snapshot, message };
                     self.snapshots.messages.push(envelope);
                 }
-                if let (SnapshotError::Write { source, .. }, Some(leader)) = (&error, from)
-                    && source.kind() == io::ErrorKind::StorageFull
-                {
-                    self.node.refuse_snapshot_for_space(leader, snapshot.position);
-                }
-                self.snapshots.receiver.pause();
-                let reason = error.to_string();
-                self.snapshots.events.push(SnapshotEvent::NotReceived { reason });
+                self.on_transfer_failed(snapshot, from, &error);
             }
         }
     }

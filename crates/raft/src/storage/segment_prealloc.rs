@@ -77,18 +77,14 @@ impl LogStore {
         Some(DeleteReserve { as_leader: keep(3 * quarter), as_follower: keep(quarter) })
     }
 
-    /// The space that a thread is allocating for the next segment, and that may still look free.
+    /// Takes the results of finished jobs, and returns the space that a thread is still allocating
+    /// for the next segment. That space may look free.
     pub(crate) fn allocating_bytes(&mut self) -> u64 {
-        let Some(at) = self.job_threads.iter().position(|it| it.makes_segment) else { return 0 };
-        let done = match self.job_threads.get(at).map(|it| it.done.try_recv()) {
-            Some(Err(mpsc::TryRecvError::Empty)) => return self.options.segment_bytes,
-            ended => ended.and_then(Result::ok),
-        };
-        self.job_threads.remove(at);
-        if let Some(Err(error)) = done.map(|done| self.take_over(done)) {
+        if let Err(error) = self.take_finished_jobs() {
             self.fail_with(error);
         }
-        0
+        let is_allocating = self.job_threads.iter().any(|it| it.makes_segment);
+        if is_allocating { self.options.segment_bytes } else { 0 }
     }
 
     /// With less free space than this, not even deletes may fit. Only then does the log take space
@@ -162,9 +158,7 @@ impl LogStore {
         job_thread.done.recv().map_or(Ok(()), |done| self.take_over(done))
     }
 
-    /// Has the next segment made ready, where one is wanted, and those removed that are not; takes
-    /// over what was done.
-    pub(super) fn preallocate_next(&mut self) -> Result<(), LogError> {
+    fn take_finished_jobs(&mut self) -> Result<(), LogError> {
         let mut at = 0;
         while let Some(job_thread) = self.job_threads.get(at) {
             match job_thread.done.try_recv() {
@@ -175,6 +169,13 @@ impl LogStore {
                 }
             }
         }
+        Ok(())
+    }
+
+    /// Has the next segment made ready, where one is wanted, and those removed that are not; takes
+    /// over what was done.
+    pub(super) fn preallocate_next(&mut self) -> Result<(), LogError> {
+        self.take_finished_jobs()?;
         while let Some(job) = self.wal.take_job() {
             if job.makes_segment() && !self.may_grow {
                 self.take_over(job.run_without_allocating())?;

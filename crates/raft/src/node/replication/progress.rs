@@ -58,7 +58,7 @@ pub(in crate::node) struct Progress {
     offer_due: bool,
     /// The end of the log when it was found to lag, until it has caught up with that.
     catching_up_to: Option<Index>,
-    /// It holds everything before the next entry, and has no disk space for that one.
+    /// It has no disk space for the next entry, or for the snapshot that it needs.
     lacks_space: bool,
 }
 

@@ -77,11 +77,12 @@ impl Node {
     /// The snapshot that was asked for is durable under its name, and was read back from the disk.
     /// The log behind it may go now, and not before.
     pub fn on_snapshot_written(&mut self, snapshot: SnapshotId) {
-        self.on_snapshot_written_and(snapshot, true);
+        self.record_written_snapshot(snapshot, true);
     }
 
-    /// Without `compacts`, the owner releases the log.
-    pub(crate) fn on_snapshot_written_and(&mut self, snapshot: SnapshotId, compacts: bool) {
+    /// Like [`on_snapshot_written`](Self::on_snapshot_written). Unless `compacts` is true, the log
+    /// stays until the caller releases it, so that followers can still catch up from it.
+    pub(crate) fn record_written_snapshot(&mut self, snapshot: SnapshotId, compacts: bool) {
         let begun = self.snapshots.writing.take_if(|(position, _)| *position == snapshot.position);
         let Some((_, bytes)) = begun else { return };
         // A snapshot that an install overtook is older than the state here.
