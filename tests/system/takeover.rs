@@ -44,6 +44,11 @@ pub(crate) fn trials() -> Vec<Trial> {
         trial("takeover::a_fence_that_never_served_can_be_removed", etcd, unfence),
         trial("takeover::the_log_stays_in_its_wal_dir", etcd.or(cannot_mount()), wal_dir),
         trial("takeover::a_snapshot_that_was_not_installed_is_used", etcd, received_snapshot),
+        trial(
+            "takeover::a_quorum_needs_started_voters",
+            etcd,
+            old_clusters::voter_that_never_started,
+        ),
         trial("takeover::a_learner_stays_a_learner", etcd, learner),
         trial("takeover::history_beyond_the_quota_causes_a_warning", etcd, long_history),
         trial("takeover::v2_keys_are_refused_until_they_are_deleted", no_v2_api, v2_keys),

@@ -102,3 +102,18 @@ pub(super) fn relay_with_auth() {
     }
     assert_ne!(etcdctl(0, "get key --command-timeout 1s").code, Some(0));
 }
+
+pub(super) fn voter_that_never_started() {
+    let mut site = Site::new(1);
+    let mut server = site.start("etcd", 0);
+    site.put(0, "value");
+    let add = json!({"peerURLs": [format!("http://{}", free_addresses(1)[0])]});
+    site.call(0, "/v3/cluster/member/add", &add);
+    end(&mut server, Signal::KILL);
+    let refusal = site.run("kvctl etcd --check", 0);
+    assert!(refusal.stderr.contains("add --force-new-cluster"), "{}", refusal.stderr);
+    site.extra[0] = "--force-new-cluster".to_owned();
+    server = site.start("kvctl etcd", 0);
+    server.wait_for_text("ready to serve");
+    site.expect(0, &Value::Null, "value");
+}

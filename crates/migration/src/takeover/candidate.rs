@@ -10,7 +10,9 @@ use futures_util::StreamExt;
 use futures_util::future::join_all;
 use futures_util::stream::FuturesUnordered;
 use kvstore::server::Staging;
+use kvstore::store::Store;
 use raft::takeover::{Ballot, Campaign};
+use tokio::sync::OnceCell;
 use tokio::task::spawn_blocking;
 use tokio::time::{sleep, timeout};
 
@@ -61,8 +63,9 @@ impl Candidate<'_> {
         let late =
             votes.filter_map(async |(peer, vote)| Some((peer, vote.filter(|it| it.is_granted)?)));
         let promised = futures_util::stream::iter(promised).chain(late);
+        let store = OnceCell::new();
         let proposals = promised.map(async |(peer, vote)| {
-            (peer, propose((voter, peers), (peer, vote), ballot, &plan).await)
+            (peer, propose((voter, peers), (peer, vote), ballot, (&plan, &store)).await)
         });
         let mut results = std::pin::pin!(proposals.buffer_unordered(waiting.len().max(1)));
         let mut problems = Vec::new();
@@ -102,15 +105,16 @@ impl Candidate<'_> {
     }
 }
 
-/// Gives the plan and its state to a member that has promised.
+/// Gives the plan and its state to a member that has promised. All uploads share `store`, because
+/// the memory may suffice for only one copy.
 async fn propose(
     (voter, peers): (&Voter, &Peers),
     (peer, vote): (&Peer, Vote),
     ballot: Ballot,
-    plan: &Plan,
+    (plan, store): (&Plan, &OnceCell<Store>),
 ) -> Result<(), String> {
     if vote.accepted != Some(plan.id) {
-        let (target, state, bytes) = open_state(voter, plan, vote).await?;
+        let (target, state, bytes) = open_state(voter, (plan, store), vote).await?;
         let limit = Duration::from_secs(bytes >> 20);
         let has_left = async {
             while peers.waiting().iter().any(|(other, _)| other.id == peer.id) {
@@ -131,15 +135,22 @@ async fn propose(
 }
 
 /// The last part of the path to which a state is uploaded, that state, and its largest size.
-async fn open_state(voter: &Voter, plan: &Plan, vote: Vote) -> Result<(String, File, u64), String> {
+async fn open_state(
+    voter: &Voter,
+    (plan, store): (&Plan, &OnceCell<Store>),
+    vote: Vote,
+) -> Result<(String, File, u64), String> {
     if !plan.has_checkpoints() {
         let file = File::open(voter.directory.state(plan.id)).map_err(|it| it.to_string())?;
         return Ok((format!("{:x}", plan.id), file, plan.state.bytes));
     }
     let through = vote.values_through.ok_or("it needs the same release of kvctl as this member")?;
-    let (states, plan) = (Arc::clone(&voter.states), plan.clone());
-    let loaded = off_thread(move || states.load(&plan).map(|store| (plan, store))).await;
-    let (plan, store) = loaded.map_err(|error| error.to_string())?;
+    let load = || {
+        let (states, plan) = (Arc::clone(&voter.states), plan.clone());
+        off_thread(move || states.load(&plan))
+    };
+    let store = store.get_or_try_init(load).await.map_err(|error| error.to_string())?;
+    let (plan, store) = (plan.clone(), store.clone());
     let (reader, mut writer) = io::pipe().map_err(|error| error.to_string())?;
     let bytes = Staging::sent_bytes_max(&store);
     // After an error the stream is incomplete, which the other member reports.

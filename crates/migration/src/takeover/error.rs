@@ -132,7 +132,9 @@ impl Error {
                  `etcdctl snapshot save` and `etcdutl snapshot restore`"
             }
             Error::Running(_) => "nothing was changed\nhint: stop kvctl on all members first",
-            Error::Preparing(_) => "hint: wait until `kvctl etcd --prepare` has ended, or stop it",
+            Error::Preparing(_) => {
+                "hint: wait until the other `kvctl etcd` process has ended, or stop it"
+            }
             Error::NoSpace(_) => "hint: `kvctl etcd --check` shows how much space the data needs",
             Error::Values(_) => {
                 "hint: check the disk of the data directory and its free space, then try again"

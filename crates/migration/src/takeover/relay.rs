@@ -1,9 +1,10 @@
 //! Passes the connections of clients to a member that still runs etcd, byte for byte. etcd checks
 //! their logins, and the certificates of TLS clients. A plaintext connection may be given TLS.
 
+use std::collections::BTreeMap;
 use std::future::pending;
 use std::io;
-use std::rc::Rc;
+use std::rc::{Rc, Weak};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -19,6 +20,8 @@ use kvstore::store::auth::Auth;
 use kvstore::tls::server_name;
 use tokio::io::{AsyncReadExt, AsyncWriteExt, copy_bidirectional};
 use tokio::net::TcpStream;
+use tokio::sync::{Mutex, watch};
+use tokio::task::spawn_local;
 use tokio::time::{sleep, timeout};
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
@@ -38,12 +41,46 @@ pub(super) struct AddedTls {
     /// It exists if clients need a certificate. The client has shown none, and must not get the
     /// permissions of this one, so it is used only while auth is disabled.
     with_certificate: Option<ClientConfig>,
+    /// All connections to one address share a probe, because etcd counts its requests as failed.
+    probes: Mutex<BTreeMap<String, Weak<watch::Receiver<()>>>>,
 }
 
 impl AddedTls {
+    /// Returns `None` if this member cannot connect to an https URL like its own.
     pub(super) fn new(tls: &StandaloneTls) -> Option<AddedTls> {
-        let with_certificate = tls.for_relaying_with_certificate();
-        Some(AddedTls { anonymous: tls.for_relaying()?, with_certificate })
+        let with_certificate = match tls.requires_client_certificates() {
+            true => Some(tls.for_relaying_with_certificate()?),
+            false => None,
+        };
+        Some(AddedTls {
+            anonymous: tls.for_relaying()?,
+            with_certificate,
+            probes: Mutex::default(),
+        })
+    }
+
+    /// Returns a channel that closes when auth may have been enabled at `address`. Returns `None`
+    /// if that is so already.
+    async fn watch_auth(
+        &self,
+        config: &ClientConfig,
+        address: &str,
+    ) -> Option<Rc<watch::Receiver<()>>> {
+        let mut probes = self.probes.lock().await;
+        let running = probes.get(address).and_then(Weak::upgrade);
+        if let Some(running) = running.filter(|it| it.has_changed().is_ok()) {
+            return Some(running);
+        }
+        let mut probe = AuthProbe::connect(config, address).await?;
+        let (sender, receiver) = watch::channel(());
+        spawn_local(async move {
+            while !sender.is_closed() && probe.is_auth_disabled().await {
+                sleep(AUTH_PROBE_INTERVAL).await;
+            }
+        });
+        let receiver = Rc::new(receiver);
+        probes.insert(address.to_owned(), Rc::downgrade(&receiver));
+        Some(receiver)
     }
 
     pub(super) fn is_usable(&self, auth: &Auth) -> bool {
@@ -77,8 +114,8 @@ pub(super) async fn relay(
     timeout(FIRST_BYTES_TIMEOUT, client.read_exact(&mut head)).await??;
     let protocol = if head == *b"PRI" { "h2" } else { "http/1.1" };
     for address in addresses(true) {
-        let (config, mut auth) = match &tls.with_certificate {
-            Some(config) => match AuthProbe::connect(config, &address).await {
+        let (config, auth) = match &tls.with_certificate {
+            Some(config) => match tls.watch_auth(config, &address).await {
                 Some(probe) => (config, Some(probe)),
                 None => continue,
             },
@@ -87,10 +124,8 @@ pub(super) async fn relay(
         let Some(mut etcd) = connect_with_tls(config, &address, protocol).await else { continue };
         etcd.write_all(&head).await?;
         let auth_is_enabled = async {
-            let Some(probe) = &mut auth else { return pending().await };
-            while probe.is_auth_disabled().await {
-                sleep(AUTH_PROBE_INTERVAL).await;
-            }
+            let Some(probe) = &auth else { return pending().await };
+            let _ = watch::Receiver::clone(probe).changed().await;
         };
         return tokio::select! {
             copied = copy_bidirectional(&mut client, &mut etcd) => copied.map(drop),

@@ -51,17 +51,17 @@ impl States {
             return Ok(staging);
         }
         let path = self.directory.values();
-        let opened = Staging::open(&path, Pace::Urgent).or_else(|error| match error.kind() {
-            // Another user has prepared them, and they are only a cache.
-            io::ErrorKind::PermissionDenied if !self.directory.is_fenced() => {
-                fs::rename(&path, path.with_extension("unreadable"))?;
-                Staging::open(&path, Pace::Urgent)
-            }
-            _ => Err(error),
-        });
-        match opened {
+        match Staging::open(&path, Pace::Urgent) {
             Ok(staging) => Ok(self.staging.get_or_init(|| staging)),
             Err(error) if error.kind() == io::ErrorKind::WouldBlock => Err(Error::Preparing(path)),
+            Err(error)
+                if error.kind() == io::ErrorKind::PermissionDenied
+                    && path.exists()
+                    && !self.directory.is_fenced() =>
+            {
+                let hint = "hint: another user has prepared these files; delete the directory";
+                Err(Error::System(format!("cannot open {}: {error}\n{hint}", path.display())))
+            }
             Err(error) => Err(self.failed("open", &error)),
         }
     }

@@ -101,6 +101,14 @@ impl<'a> Survey<'a> {
             }
             return;
         }
+        let started = record.members.iter().map(|peer| peer.id).collect();
+        if !record.acceptor.quorums().is_met_by(&started) {
+            problems.push(
+                "the cluster has no quorum without voters that have never started; start them \
+                 with etcd, or add --force-new-cluster for one start to remove all other members"
+                    .to_owned(),
+            );
+        }
         let is_alone = record.acceptor.quorums().is_met_by(&[record.me()].into());
         if !is_alone
             && alarms.iter().any(|it| (it.kind, it.member) == (AlarmKind::Corrupt, record.me()))

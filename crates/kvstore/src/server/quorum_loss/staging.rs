@@ -162,8 +162,8 @@ impl Staging {
     /// Reads what [`send`](Self::send) has written, and [saves](Self::save) it.
     ///
     /// # Errors
-    /// The disk or `input` failed, or a value is missing. After the latter, this directory claims
-    /// to have no values, so that the next attempt brings all of them.
+    /// The disk or `input` failed, or a value is missing. If the cause may be the latter, this
+    /// directory then claims to have no values, so that the next attempt brings all of them.
     pub fn receive(
         &self,
         name: &str,
@@ -177,7 +177,10 @@ impl Staging {
                 false => Err(io::Error::other("the state does not end at the planned index")),
             }
         });
-        if received.as_ref().is_err_and(|error| error.kind() != io::ErrorKind::UnexpectedEof) {
+        let is_unrelated = |error: &io::Error| {
+            matches!(error.kind(), io::ErrorKind::UnexpectedEof | io::ErrorKind::StorageFull)
+        };
+        if received.as_ref().is_err_and(|error| !is_unrelated(error)) {
             self.kept().imported_through = Revision::default();
         }
         received

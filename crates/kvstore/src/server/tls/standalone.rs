@@ -90,17 +90,23 @@ impl StandaloneTls {
         Some(config)
     }
 
-    /// The same with a certificate that this server would accept from a client, if it requires one.
+    /// The same with a certificate that this server would accept from a client, if it has one.
     /// With auth, such a connection has the permissions of that certificate's common name.
     #[must_use]
     pub fn for_relaying_with_certificate(&self) -> Option<ClientConfig> {
         let tls = self.tls.as_ref()?;
-        let http = tls.paths.http.as_ref().filter(|http| http.ca.is_some())?;
+        let http = tls.paths.http.as_ref()?;
         let mut dialers =
             [http].into_iter().chain(&tls.paths.dial).filter_map(|it| self.client_dialer(it));
         let is_accepted =
             |it: &Dialer| tls.credentials().verify(Purpose::Http, it.identity.chain()).is_ok();
         dialers.find(is_accepted).map(|dialer| ClientConfig::clone(&dialer.config))
+    }
+
+    /// Whether its https listeners for clients require a certificate.
+    #[must_use]
+    pub fn requires_client_certificates(&self) -> bool {
+        self.tls.as_ref().and_then(|tls| tls.paths.http.as_ref()).is_some_and(|it| it.ca.is_some())
     }
 
     /// It has the identity of `own`, and trusts the CAs for clients.
