@@ -160,7 +160,13 @@ fn kept_values() {
     let keep = |number| json!({ "request_put": { "key": key(number), "ignore_value": true } });
     // The last values are still pending. Together, the puts name more than the size of the disk.
     let txn = json!({ "success": Vec::from_iter((BASE_KEYS - 128..BASE_KEYS).map(keep)) });
-    (0..50).for_each(|_| drop(Gateway::of(disks.cluster.server("s1")).call("/v3/kv/txn", &txn)));
+    let gateway = Gateway::of(disks.cluster.server("s1"));
+    for _ in 0..50 {
+        // The log of the base keys can still fill the disk.
+        eventually("the transaction", LIMIT, || {
+            (gateway.post("/v3/kv/txn", &txn).0 == 200).then_some(())
+        });
+    }
     disks.cluster.kill_all();
     disks.cluster.start_all();
     disks.cluster.leader();

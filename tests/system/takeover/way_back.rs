@@ -16,7 +16,7 @@ pub(super) fn run() {
     let first = site.put(0, "first");
     site.start("kvctl etcd", 1).wait_for_text("does not speak etcd's peer protocol");
     end(&mut etcd, Signal::TERM);
-    site.sh(SAVE).expect_text(6, "etcdutl snapshot restore m0/member/snap/db --skip-hash-check");
+    site.sh(SAVE).expect_text(6, "use m0/member/snap/db as the backup");
 
     let mut server = site.start("kvctl etcd", 0);
     server.wait_for_text("member/snap/db and member/wal now exist");

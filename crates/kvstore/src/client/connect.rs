@@ -164,7 +164,8 @@ async fn shake_hands(address: &str, expected: &Expected) -> Result<Handshaken, C
     let first = loop {
         if input.starts_with(b"HTTP") {
             let text = "is an HTTP address; use the server's `addr` (port 10000 by default), or \
-                        its peer address if it has etcd's flags (port 2380)";
+                        its peer address if it has etcd's flags (port 2380); that one works only \
+                        after a takeover has finished";
             return Err(ConnectError::Wrong(text.to_owned()));
         }
         // The header of a TLS alert.

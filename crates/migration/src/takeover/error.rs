@@ -77,7 +77,13 @@ pub enum Error {
 
 impl Error {
     pub(super) fn file(doing: &'static str, path: &Path, error: &io::Error) -> Error {
-        Error::File(doing, path.to_owned(), error.to_string())
+        let advice = match error.kind() {
+            io::ErrorKind::PermissionDenied => {
+                "; give all of the data directory to the server's user"
+            }
+            _ => "",
+        };
+        Error::File(doing, path.to_owned(), format!("{error}{advice}"))
     }
 
     pub(super) fn system(error: impl ToString) -> Error {

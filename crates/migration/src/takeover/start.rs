@@ -207,8 +207,8 @@ async fn install(
     let (record, directory) = (voter.record().clone(), voter.directory.clone());
     let (states, config) = (Arc::clone(&voter.states), config.clone());
     let message = format!(
-        "etcd's cluster continues after its entry {}; etcd's files are in {}, and can be deleted \
-         once all members are ready",
+        "etcd's cluster continues after its entry {}; etcd's files are in {}, and are never read \
+         again, so you can delete them if the disk is short of space",
         plan.etcd_end.index,
         directory.retired().display()
     );

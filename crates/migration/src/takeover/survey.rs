@@ -175,16 +175,18 @@ impl<'a> Survey<'a> {
         // A member may have its own checkpoint and that of another one.
         self.disk.0 = SERVER_DISK_BYTES + value_bytes + 2 * keys.checkpoint_bytes();
         self.memory.0 = keys.memory_bytes();
-        let remedy = "add some, or run `etcdctl compact`";
+        let compact = format!("run `etcdctl compact --physical {}`", contents.state.revision());
+        let remedy = &match directory.is_fenced() {
+            true => "add some, or go back to etcd with `kvctl etcd --unfence`".to_owned(),
+            false => format!("add some, or {compact} while etcd has a quorum"),
+        };
         self.require("memory", self.memory, remedy);
         self.require("free disk space", self.disk, remedy);
         let problem = match converted {
             _ if !self.source.problems.is_empty() => None,
             Some(Ok(conversion)) => self.complete(conversion)?,
             Some(Err(ConversionError::Scratch(why))) => return Err(Error::Values(why)),
-            Some(Err(error)) => {
-                Some(format!("{error}; run `etcdctl compact` with the current revision"))
-            }
+            Some(Err(error)) => Some(format!("{error}; {compact}")),
             None => staging.map(|_| format!("there is too little free disk space; {remedy}")),
         };
         self.source.problems.extend(problem);
