@@ -29,6 +29,8 @@ pub(super) struct Attempts {
     pub(super) met_no_leader: bool,
     /// Servers that answered that they have no leader, since this call last paused.
     leaderless: Vec<ServerIndex>,
+    /// The server to which this call was last redirected.
+    followed: Option<ServerIndex>,
     /// The latest refusal that was worth another attempt.
     pub(super) refusal: Option<Box<ClientError>>,
     /// How many sessions were not accepted.
@@ -70,6 +72,10 @@ impl Attempts {
             HintResult::Followed(leader) if self.leaderless.contains(&leader) => {
                 self.leaderless.clear();
                 pool.forget_leader(leader);
+                Retry::AfterPause
+            }
+            // While the leader checks the password of a new connection, calls return to a follower.
+            HintResult::Followed(leader) if self.followed.replace(leader) == Some(leader) => {
                 Retry::AfterPause
             }
             HintResult::Followed(_) => Retry::AtOnce,
