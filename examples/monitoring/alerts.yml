@@ -133,6 +133,14 @@ groups:
             The keys of {{ $labels.job }} use {{ $value | humanizePercentage }} of the quota.
           runbook: docs/operating/OPERATIONS.md#storage-quota
 
+      - alert: KvctlPrefixQuotaAlmostFull
+        expr: max by (job) (kvctl_prefix_quota_used_percent{job=~"kvctl.*"}) >= 90
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: A prefix of {{ $labels.job }} uses {{ $value }}% of its quota.
+          runbook: docs/operating/CLIENTS.md#prefix-quotas
+
       # A server keeps about 300 descriptors in reserve, and rejects clients rather than use them.
       - alert: KvctlConnectionsNearLimit
         expr: kvctl_client_connections{job=~"kvctl.*"} > 0.8 * kvctl_client_connections_max

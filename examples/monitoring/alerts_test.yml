@@ -211,6 +211,20 @@ tests:
               summary: The keys of kvctl use 90% of the quota.
               runbook: docs/operating/OPERATIONS.md#storage-quota
 
+  - name: a prefix near its quota is reported
+    interval: 1m
+    input_series:
+      - {series: 'kvctl_prefix_quota_used_percent{job="kvctl", instance="a"}', values: 89x5 95x5}
+    alert_rule_test:
+      - {alertname: KvctlPrefixQuotaAlmostFull, eval_time: 5m, exp_alerts: []}
+      - alertname: KvctlPrefixQuotaAlmostFull
+        eval_time: 11m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: kvctl}
+            exp_annotations:
+              summary: A prefix of kvctl uses 95% of its quota.
+              runbook: docs/operating/CLIENTS.md#prefix-quotas
+
   - name: a server near its limit of connections is reported
     interval: 1m
     input_series:

@@ -29,6 +29,8 @@
 
 #![cfg_attr(test, allow(clippy::disallowed_methods, reason = "most tests have no value files"))]
 
+#[doc(hidden)]
+pub mod activity;
 mod browser;
 mod etcd;
 #[doc(hidden)]
@@ -108,13 +110,16 @@ impl FrontEnd {
 impl HttpFrontEnd for FrontEnd {
     fn start_worker(&self, handle: Handle) -> Box<dyn Fn(HttpConnection)> {
         let worker = Rc::new(Worker::new(handle, Arc::clone(&self.shared)));
-        let browser = self.browser.clone();
-        let routes = etcd::routes();
+        let browser = Rc::new(self.browser.clone());
+        let routes = Rc::new(etcd::routes());
         self.shared.counts.register(routes.counts());
         let (takeover, stream_tasks) = (self.takeover.clone(), Rc::default());
-        let router = Rc::new(Router { worker, routes, browser, takeover, stream_tasks });
+        let router = Router { worker, routes, browser, takeover, stream_tasks };
         Box::new(move |connection| {
-            tokio::task::spawn_local(transport::serve(Rc::clone(&router), connection));
+            let handle = router.worker.handle.for_client(connection.address);
+            let worker = Rc::new(Worker { handle, ..Worker::clone(&router.worker) });
+            let router = Rc::new(Router { worker, ..router.clone() });
+            tokio::task::spawn_local(transport::serve(router, connection));
         })
     }
 }

@@ -19,11 +19,12 @@ use crate::{gateway, rest, ui};
 
 const CLUSTER_ID: HeaderName = HeaderName::from_static("x-etcd-cluster-id");
 
-/// Everything that one worker needs to serve requests.
+/// Everything that is needed to serve requests. Each connection has a copy with its own handle.
+#[derive(Clone)]
 pub(crate) struct Router {
     pub(crate) worker: Rc<Worker>,
-    pub(crate) routes: Routes,
-    pub(crate) browser: BrowserRules,
+    pub(crate) routes: Rc<Routes>,
+    pub(crate) browser: Rc<BrowserRules>,
     /// The response at `TAKEOVER_PATH`.
     pub(crate) takeover: Bytes,
     pub(crate) stream_tasks: Rc<StreamTasks>,

@@ -19,6 +19,10 @@ macro_rules! embed {
 static FILES: &[(&str, &[u8])] = embed![
     "api.js",
     "base.css",
+    "clients/chart.js",
+    "clients/clients.css",
+    "clients/tables.js",
+    "clients/view.js",
     "cluster/cluster.css",
     "cluster/columns.js",
     "cluster/headline.js",

@@ -2,6 +2,7 @@
 // hash names.
 
 import { apiEvents, isConnected, requestJson, sleep } from "./api.js";
+import * as clients from "./clients/view.js";
 import * as cluster from "./cluster/view.js";
 import { setAttributes, setText } from "./dom.js";
 import * as keys from "./keys/view.js";
@@ -25,6 +26,8 @@ const CLUSTER = { hash: "#/cluster", title: "Cluster", mount: cluster.mount };
 const KEYS = { hash: "#/keys", title: "Keys", mount: keys.mount };
 /** @type {View} */
 const USAGE = { hash: "#/usage", title: "Usage", mount: usage.mount };
+/** @type {View} */
+const CLIENTS = { hash: "#/clients", title: "Clients", mount: clients.mount };
 
 const root = byId("view");
 const page = new AbortController();
@@ -41,7 +44,8 @@ function byId(id) {
 
 /** A view follows the part of the hash after `?` by itself. */
 function route() {
-  const view = [KEYS, USAGE].find(({ hash }) => hash === location.hash.split("?")[0]) ?? CLUSTER;
+  const [name] = location.hash.split("?");
+  const view = [KEYS, USAGE, CLIENTS].find(({ hash }) => hash === name) ?? CLUSTER;
   if (view === current?.view) return;
   current?.mounted.abort();
   current = { view, mounted: new AbortController() };

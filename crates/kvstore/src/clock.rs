@@ -37,3 +37,10 @@ pub fn utc_time(seconds: i64) -> String {
     let (hour, minute, second) = time.to_hms();
     format!("{}T{hour:02}:{minute:02}:{second:02}Z", time.date())
 }
+
+/// The same for a time since the Unix epoch, with milliseconds.
+#[must_use]
+pub fn utc_time_with_ms(time: Duration) -> String {
+    let seconds = utc_time(time.as_secs().cast_signed());
+    format!("{}.{:03}Z", seconds.trim_end_matches('Z'), time.subsec_millis())
+}

@@ -62,6 +62,8 @@ compile_error!(
      default-features = false, features = [\"client\"]"
 );
 
+#[cfg(feature = "server")]
+mod activity;
 #[cfg(feature = "client")]
 mod api;
 #[cfg(feature = "client")]

@@ -4,6 +4,7 @@
 mod auth;
 mod backup;
 mod cert;
+mod clients;
 mod cluster;
 mod command_line;
 mod commands;
@@ -38,6 +39,7 @@ pub(crate) use backup::{
     RevertArgs, S3Args, VerifyArchiveArgs,
 };
 pub(crate) use cert::{CertArgs, CertCommand, CertFileArgs, IssueArgs};
+pub(crate) use clients::{QuotaArgs, QuotaCommand, TopArgs};
 pub(crate) use cluster::{
     AddArgs, HealthArgs, LeaderArgs, LeaderCommand, MemberArgs, MemberCommand, RemoveArgs,
     ReplaceArgs, TransferArgs,
@@ -201,6 +203,10 @@ pub(crate) enum Command {
     Compact(CompactArgs),
     /// Show what fills the store, as a tree of prefixes
     Du(DuArgs),
+    /// Show which users, addresses and prefixes cause the load
+    Top(TopArgs),
+    /// Limit the size and the number of the keys with a prefix
+    Quota(QuotaArgs),
     /// Manage leases, which make keys expire unless they are kept alive
     Lease(LeaseArgs),
     /// Acquire a distributed lock and run a command while holding it
@@ -308,10 +314,11 @@ impl Command {
 }
 
 /// The groups of the overview, in the order in which a newcomer meets them.
-pub(crate) const GROUPS: [(&str, &[&str]); 7] = [
+pub(crate) const GROUPS: [(&str, &[&str]); 8] = [
     ("Data", &["get", "set", "del", "cas", "txn", "show", "watch", "history", "compact", "du"]),
     ("Coordination", &["lease", "lock", "elect"]),
     ("Cluster", &["status", "health", "log", "serve", "etcd", "config", "member", "leader"]),
+    ("Clients", &["top", "quota"]),
     ("Security", &["cert", "user", "role", "auth"]),
     (
         "Backup and recovery",

@@ -2,7 +2,7 @@
 //! word means there: one that goes by likeness of letters answers `unset` with `set`.
 
 /// Words of other stores' tools, and what to do here.
-const COMMANDS: [(&[&str], &str); 29] = [
+const COMMANDS: [(&[&str], &str); 31] = [
     (&["create", "mk", "mkdir", "setnx", "add"], "kvctl set KEY VALUE --if-absent"),
     (&["update", "write", "store", "setdir"], "kvctl set KEY VALUE"),
     (&["incr", "decr", "incrby", "append", "testandset"], "kvctl cas KEY OLD NEW"),
@@ -14,7 +14,12 @@ const COMMANDS: [(&[&str], &str); 29] = [
     (&["exists", "count", "dbsize"], "kvctl get --prefix PREFIX --count"),
     (&["rm", "remove", "unset", "unlink"], "kvctl del KEY"),
     (&["rmr", "rmdir", "deleteall"], "kvctl del --prefix PREFIX"),
-    (&["endpoint", "info", "stats"], "kvctl status or kvctl health"),
+    (&["endpoint", "info"], "kvctl status or kvctl health"),
+    (
+        &["clients", "client", "stats", "slowlog", "who"],
+        "kvctl top shows clients and slow requests",
+    ),
+    (&["audit"], "kvctl help audit explains the log of who has changed what"),
     (&["ping", "cluster-health"], "kvctl health"),
     (&["members", "peers", "operator"], "kvctl member list"),
     (&["election", "campaign"], "kvctl elect NAME VALUE -- CMD"),

@@ -26,7 +26,7 @@ enum Changes {
     Keys,
     /// Who is a member, or who leads.
     Cluster,
-    /// Users and roles.
+    /// Users, roles or quotas.
     Auth,
 }
 
@@ -40,7 +40,9 @@ impl Undertaking {
             Command::Leader(args) if !matches!(args.command, LeaderCommand::Show) => {
                 Changes::Cluster
             }
-            Command::User(_) | Command::Role(_) | Command::Auth(_) => Changes::Auth,
+            Command::User(_) | Command::Role(_) | Command::Auth(_) | Command::Quota(_) => {
+                Changes::Auth
+            }
             _ => Changes::Keys,
         };
         let earlier = context.client().unknown_writes().into_iter().collect();

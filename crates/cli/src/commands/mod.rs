@@ -18,6 +18,7 @@ mod leader;
 mod lease;
 pub(crate) mod log;
 mod member;
+mod quota;
 mod readiness;
 pub(crate) mod recover;
 mod recover_report;
@@ -27,6 +28,7 @@ mod service_manager;
 pub(crate) mod startup;
 pub(crate) mod status;
 mod status_table;
+mod top;
 mod txn;
 mod typed_command;
 mod usage;
@@ -125,6 +127,8 @@ async fn run(
         Command::Compact(args) => history::compact(context, args).await,
         Command::Revert(args) => revert::run(context, args).await,
         Command::Du(args) => usage::run(context, args).await,
+        Command::Top(args) => top::run(context, args).await,
+        Command::Quota(args) => quota::run(context, args.command).await,
         Command::Lease(args) => lease::run(context, args.command).await,
         Command::Status => status::run(context).await,
         Command::Health(args) => health::run(context, args).await,

@@ -2,7 +2,7 @@
 //!
 //! The server knows nothing of it. This module translates etcd's settings to the text of a
 //! configuration file, and starts the server as `kvctl serve` does. It reads no `kv.toml`, and no
-//! `KVCTL_*` variable except `KVCTL_IO_THREADS` and `KVCTL_HOLD_FEATURE_LEVEL`.
+//! `KVCTL_*` variable except `KVCTL_IO_THREADS`, `KVCTL_HOLD_FEATURE_LEVEL` and `KVCTL_AUDIT_*`.
 //!
 //! 1. `flags` lists every flag as honored, ignored or refused.
 //! 2. `arguments` and `config_file` read the `settings`, and `policy` decides which of them count.

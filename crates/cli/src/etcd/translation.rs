@@ -14,7 +14,7 @@ use super::settings::Settings;
 use super::tls;
 use super::tuning::Tuning;
 use super::urls::{ClientUrls, PeerListeners};
-use crate::args::ServeArgs;
+use crate::args::{ServeArgs, variables};
 use crate::failure::Failure;
 use crate::quote::quoted;
 
@@ -79,6 +79,7 @@ impl Translation {
             document.set_from("wal-dir", "dir", directory);
         }
         Tuning { settings: &settings, document: &mut document, warnings }.write()?;
+        write_audit(&mut document);
         let has_tls =
             tls::write(&settings, (clients.flag_with_tls(), &peers), &mut document, warnings)?;
         let args = ServeArgs {
@@ -159,5 +160,17 @@ fn warn_of_unused(settings: &Settings, cluster: &Cluster, warnings: &mut Vec<Str
             cluster.name
         );
         warnings.push(settings.about("initial-cluster-token", problem));
+    }
+}
+
+/// etcd has no audit log, and would refuse a flag for one.
+fn write_audit(document: &mut Document) {
+    let variable = |name| Some(variables::set(name)?.to_string_lossy().into_owned());
+    let Some(file) = variable("KVCTL_AUDIT_FILE") else { return };
+    document.table("[audit]");
+    document.set("file", file.as_str());
+    variable("KVCTL_AUDIT_SIZE").into_iter().for_each(|size| document.set("size", size.as_str()));
+    if let Some(prefixes) = variable("KVCTL_AUDIT_READ_PREFIXES") {
+        document.set("read_prefixes", Vec::from_iter(prefixes.split(',').map(String::from)));
     }
 }

@@ -36,6 +36,7 @@ macro_rules! page {
 
 static GUIDE: Page = page!("using", "GUIDE.md");
 static OPERATIONS: Page = page!("operating", "OPERATIONS.md");
+static CLIENTS: Page = page!("operating", "CLIENTS.md");
 static LOGGING: Page = page!("operating", "LOGGING.md");
 static CONFIGURATION: Page = page!("reference", "CONFIGURATION.md");
 static LIMITS: Page = page!("reference", "LIMITS.md");
@@ -103,6 +104,10 @@ pub(super) static TOPICS: &[Topic] = &[
     OPERATIONS.part("Recovery", "recovery", "quorum loss and corruption"),
     OPERATIONS.part("Full disk and quota", "disk", "a full disk and the storage quota"),
     OPERATIONS.part("Deleted data", "deleted-data", "how long a deleted value stays on disk"),
+    CLIENTS.part("Find a busy client", "top", "who sends what, and who has watches and leases"),
+    CLIENTS.part("Fairness", "fairness", "what happens when a client floods the cluster"),
+    CLIENTS.part("Prefix quotas", "quota", "limiting the keys with a prefix"),
+    CLIENTS.part("Audit log", "audit", "a log of who has changed what"),
     LOGGING.whole("events", "the log of a server: formats, levels and events"),
 ];
 
@@ -160,11 +165,11 @@ fn exit_code_table() -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::{GUIDE, OPERATIONS, TOPICS, exit_code_table};
+    use super::{CLIENTS, GUIDE, OPERATIONS, TOPICS, exit_code_table};
 
     #[test]
     fn every_section_of_the_guides_is_a_topic() {
-        for page in [&GUIDE, &OPERATIONS] {
+        for page in [&GUIDE, &OPERATIONS, &CLIENTS] {
             let sections = page.text().lines().filter_map(|line| line.strip_prefix("## "));
             let topics = TOPICS.iter().filter(|topic| topic.page.file == page.file);
             let topics: Vec<_> = topics.filter_map(|topic| topic.section).collect();

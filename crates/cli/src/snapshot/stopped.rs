@@ -74,8 +74,8 @@ fn refuse_etcds_files(data: &Path) -> Result<(), Failure> {
         false => "start etcd, and run: etcdctl snapshot save FILE",
     };
     Err(Failure::new(Exit::Refused, what).hint(next).hint(format!(
-        "if the cluster cannot run, use {} as the backup, which can lack the last writes; restore it \
-         as in \"Go back to etcd\" of docs/operating/MIGRATION.md, and add --skip-hash-check",
+        "if the cluster cannot run, use {} as the backup, which can lack the last writes; restore \
+         it as in \"Go back to etcd\" of docs/operating/MIGRATION.md, and add --skip-hash-check",
         quoted(database)
     )))
 }

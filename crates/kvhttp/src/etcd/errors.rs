@@ -87,6 +87,7 @@ pub(crate) fn service(error: ServiceError) -> Status {
         ErrorKind::Timeout => timed_out(),
         ErrorKind::ShuttingDown => stopped(),
         ErrorKind::NoSpace => no_space(),
+        ErrorKind::PrefixQuota => Status::resource_exhausted(error.message.replace('\n', "; ")),
         ErrorKind::Corrupt => corrupt(),
         ErrorKind::Invalid => Status::invalid_argument(error.to_string()),
         ErrorKind::NotAnnounced => Status::failed_precondition(error.to_string()),

@@ -131,6 +131,12 @@ fn storage(out: &mut Families<'_>, metrics: &ServerMetrics) -> fmt::Result {
     gauges.into_iter().try_for_each(|(name, help, value)| out.one(name, help, Gauge(value)))?;
     let help = "Whether this server refuses writes that add data.";
     out.one("kvctl_writes_refused", help, Sample::flag(metrics.refuses_writes))?;
+    let help = "The writes that wait for admission.";
+    out.one("kvctl_queued_writes", help, Gauge(metrics.queued_writes))?;
+    let help = "How much of its quota the fullest prefix uses, in percent.";
+    out.one("kvctl_prefix_quota_used_percent", help, Gauge(metrics.prefix_quota_percent))?;
+    let help = "The lines that the audit log has dropped.";
+    out.one("kvctl_audit_lost_lines", help, Counter(metrics.lost_audit_lines))?;
     let help = "The log index of the last comparison with the data of other members.";
     out.one("kvctl_state_compared_index", help, Gauge(metrics.compared_index))?;
     let help = "Whether this server's data differed then, and did not have the majority.";

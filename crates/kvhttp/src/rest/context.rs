@@ -1,12 +1,14 @@
 //! What a handler knows about its request: the parameters, the headers and the caller.
 
+use std::cell::Cell;
 use std::rc::Rc;
 use std::sync::Arc;
 
 use http::HeaderMap;
 use http::header::AUTHORIZATION;
 use http::request::Parts;
-use kvstore::service::{Admin, Caller, Inspection, Report, ResponseBody, Scope};
+use kvstore::frontend::InFlight;
+use kvstore::service::{Admin, Caller, Inspection, Operation, Report, ResponseBody, Scope};
 use kvstore::store::{FeatureLevel, Keys, View};
 use kvstore::wire::request::Consistency;
 
@@ -23,6 +25,8 @@ pub(super) struct Context {
     pub(super) call: Call,
     pub(super) query: Query,
     pub(super) headers: HeaderMap,
+    /// The latest read, which is recorded with the size of the response.
+    pub(super) read: Cell<Option<InFlight>>,
     _reservation: Reservation,
 }
 
@@ -51,17 +55,31 @@ impl Context {
             }
         };
         let (worker, call) = (Rc::clone(worker), call.with_caller(caller));
-        Ok(Context { worker, call, query, headers: head.headers, _reservation })
+        Ok(Context {
+            worker,
+            call,
+            query,
+            headers: head.headers,
+            read: Cell::new(None),
+            _reservation,
+        })
     }
 
     /// Returns a view from which the caller may read `keys`.
     pub(super) async fn read(
         &self,
         keys: &Keys,
-        needs: (Consistency, FeatureLevel),
+        (consistency, level): (Consistency, FeatureLevel),
     ) -> Result<Arc<View>, Error> {
         let Context { call, .. } = self;
-        Ok(call.handle().read(call.caller(), needs, keys.clone().into(), call.timeout()).await?)
+        let read = Operation::Read { consistency, level, scope: keys.clone().into() };
+        let (response, in_flight) =
+            call.handle().call_to_read(call.caller(), read, call.timeout()).await?;
+        self.read.set(Some(in_flight));
+        match response.body {
+            ResponseBody::View(view) => Ok(view),
+            _ => Err(Error::unexpected("a read returned no view")),
+        }
     }
 
     /// Returns a report on this server, if the caller may see it.

@@ -125,6 +125,7 @@ impl From<ServiceError> for Error {
                     .with_header(WWW_AUTHENTICATE, HeaderValue::from_static(challenge));
             }
             ErrorKind::Auth(_) => (StatusCode::FORBIDDEN, "permission_denied"),
+            ErrorKind::PrefixQuota => (StatusCode::INSUFFICIENT_STORAGE, "refused"),
             ErrorKind::Overloaded => return Error::overloaded(error),
             ErrorKind::Invalid => (StatusCode::BAD_REQUEST, "usage"),
             ErrorKind::TooLarge => (StatusCode::PAYLOAD_TOO_LARGE, "refused"),

@@ -11,9 +11,11 @@
 //! | `context.rs` | a parsed request, and its caller |
 //! | `get.rs`, `write.rs`, `pages.rs`, `usage.rs` | the handlers for keys |
 //! | `status.rs`, `cluster.rs`, `commands.rs`, `user.rs` | reports on the cluster and the caller |
+//! | `activity.rs` | what the clients of the cluster do |
 //! | `watch.rs`, `events.rs`, `sse.rs` | the handlers with server-sent events |
 //! | `response.rs`, `error.rs` | response bodies, and errors with their status codes |
 
+mod activity;
 mod cluster;
 mod commands;
 mod context;
@@ -99,19 +101,24 @@ async fn route(
     let (route, key) = routes::find(&head.method, head.uri.path())?;
     let query = url::Query::parse(head.uri.query().unwrap_or_default(), route.parameters)?;
     let context = Context::new(worker, head, query).await?;
-    match route.endpoint {
+    let response = match route.endpoint {
         Endpoint::Get => get::get(&context, key).await,
         Endpoint::Put => write::put(&context, key, body).await,
         Endpoint::Delete => write::delete(&context, key).await,
         Endpoint::List => pages::list(&context).await,
         Endpoint::History => pages::history(&context).await,
         Endpoint::Usage => usage::usage(&context).await,
-        Endpoint::Watch => watch::watch(context).await,
+        Endpoint::Watch => return watch::watch(context).await,
         Endpoint::Status => status::status(&context).await,
         Endpoint::Cluster => cluster::cluster(&context).await,
         Endpoint::User => user::user(&context).await,
-        Endpoint::Events => events::events(context).await,
+        Endpoint::Events => return events::events(context).await,
+        Endpoint::Activity => activity::activity(&context).await,
+    }?;
+    if let (Some(mut read), ResponseBody::Whole(body)) = (context.read.take(), response.body()) {
+        read.add_bytes(body.len());
     }
+    Ok(response)
 }
 
 /// Reads and drops the rest of a body, up to a limit, while the response is sent. Some clients stop

@@ -7,7 +7,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use kvstore::Revision;
 use kvstore::config::HttpConfig;
-use kvstore::frontend::{Handle, Term};
+use kvstore::frontend::{Handle, InFlight, Term};
 use kvstore::service::{
     Caller, ErrorKind, Operation, Proposal, Response, ResponseBody, Scope, ServiceError,
 };
@@ -168,10 +168,22 @@ impl Call {
         consistency: Consistency,
         scope: Scope,
     ) -> Result<(Arc<View>, Option<ResponseHeader>), Status> {
-        let level = FeatureLevel::ETCD;
-        let response = self.request(Operation::Read { consistency, level, scope }).await?;
-        match response.body {
-            ResponseBody::View(view) => Ok((view, self.header(response.term, response.revision))),
+        let (view, header, _) = self.read_keys(consistency, scope).await?;
+        Ok((view, header))
+    }
+
+    /// Like [`read`](Self::read). The request is recorded when the last result is dropped.
+    pub(crate) async fn read_keys(
+        &self,
+        consistency: Consistency,
+        scope: Scope,
+    ) -> Result<(Arc<View>, Option<ResponseHeader>, InFlight), Status> {
+        let read = Operation::Read { consistency, level: FeatureLevel::ETCD, scope };
+        let read = self.handle().call_to_read(self.caller(), read, self.timeout).await;
+        match read.map_err(errors::service)? {
+            (Response { term, revision, body: ResponseBody::View(view) }, in_flight) => {
+                Ok((view, self.header(term, revision), in_flight))
+            }
             _ => Err(Status::internal("a read returned no view")),
         }
     }

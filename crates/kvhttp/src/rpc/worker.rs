@@ -39,8 +39,8 @@ pub(crate) struct Shared {
     states: Mutex<Vec<Arc<dyn Any + Send + Sync>>>,
 }
 
-/// What the calls of one worker share.
-#[derive(Debug)]
+/// What the calls of one worker share. Each connection has a copy with its own handle.
+#[derive(Clone, Debug)]
 pub(crate) struct Worker {
     pub(crate) handle: Handle,
     pub(crate) shared: Arc<Shared>,

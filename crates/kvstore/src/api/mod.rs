@@ -19,6 +19,7 @@ mod results;
 // Each of these files adds methods to `Client`, which rustdoc lists in this order. The blank lines
 // keep rustfmt from sorting them.
 mod builder;
+mod operator;
 mod read;
 mod write;
 

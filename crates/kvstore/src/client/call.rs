@@ -8,6 +8,7 @@ use super::server_pool::PooledConnection;
 use super::session::RequestId;
 use super::stream_link::StreamLink;
 use super::transport::Inner;
+use crate::store::prefix_quota::QuotaChange;
 use crate::store::txn::Transaction;
 use crate::store::usage::UsageQuery;
 use crate::store::{Action, Operation};
@@ -54,6 +55,10 @@ pub(super) enum CallKind<'a> {
     Feed(FeedRequest),
     /// A measurement of what fills the store.
     Usage(&'a UsageQuery, Consistency),
+    /// What the clients of the cluster do.
+    Activity,
+    /// The quotas of prefixes, after this change. It has no session.
+    Quota(Option<&'a QuotaChange>),
     /// A write, perhaps one that was tried before under this name.
     Write(WriteBody<'a>, Option<RequestId>),
     /// Something for the leader that no session makes safe to repeat.
@@ -77,7 +82,9 @@ impl CallKind<'_> {
             | CallKind::ReadTxn(_)
             | CallKind::Export(_)
             | CallKind::Feed(_)
-            | CallKind::Usage(..) => true,
+            | CallKind::Usage(..)
+            | CallKind::Activity => true,
+            CallKind::Quota(change) => change.is_none(),
             CallKind::Write(..) | CallKind::Admin(_) => false,
             CallKind::Auth(request) => matches!(
                 request,
@@ -95,6 +102,8 @@ impl CallKind<'_> {
         match self {
             CallKind::Feed(_) => Some(Kind::FEED_PAGE),
             CallKind::Usage(..) => Some(Kind::USAGE_REPORT),
+            CallKind::Activity => Some(Kind::ACTIVITY_REPORT),
+            CallKind::Quota(_) => Some(Kind::QUOTA_REPORT),
             _ => None,
         }
     }

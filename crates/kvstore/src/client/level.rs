@@ -20,6 +20,7 @@ impl Call<'_> {
             CallKind::Write(WriteBody::Action(action), _) => action.level(),
             CallKind::Auth(_) => FeatureLevel::ETCD,
             CallKind::Export(_) | CallKind::Feed(_) | CallKind::Usage(..) => FeatureLevel::LARGE,
+            CallKind::Activity | CallKind::Quota(_) => FeatureLevel::PURGE,
             CallKind::ReadTxn(_) => level_of_version(PROTOCOL_VERSION_READ_TXN),
             CallKind::Read(Request::Lease(_)) => FeatureLevel::LEASES,
             CallKind::Read(Request::Query(_) | Request::ScanAt(_) | Request::Watch(_)) => {

@@ -6,13 +6,16 @@ use super::error::ClientError;
 use super::options::{Redirect, WriteOptions};
 use super::server_pool::refresh_members;
 use super::transport::Transport;
+use crate::store::prefix_quota::QuotaChange;
 use crate::store::txn::Transaction;
 use crate::store::usage::{UsageQuery, UsageReport};
 use crate::store::watch::WatchFilter;
 use crate::store::{Action, HistoryPosition, LeaseId, Operation, Reply};
+use crate::wire::activity::ClusterActivity;
 use crate::wire::feed::{FeedPage, FeedRequest};
 use crate::wire::lease::{LeaseRequest, LeaseSubject};
 use crate::wire::query::{Query, QuerySubject, StoreAnswer, Watch};
+use crate::wire::quota::QuotaReport;
 use crate::wire::request::Get;
 use crate::wire::response::{Found, Value};
 use crate::wire::{Consistency, ErrorCode, Request, Response};
@@ -97,6 +100,20 @@ impl Transport {
         consistency: Consistency,
     ) -> Result<UsageReport, ClientError> {
         let kind = CallKind::Usage(query, consistency);
+        Call::new(&self.inner, kind, self.inner.options.timeout).run_report().await
+    }
+
+    /// Reports what the clients of the cluster do.
+    pub(crate) async fn activity(&self) -> Result<ClusterActivity, ClientError> {
+        Call::new(&self.inner, CallKind::Activity, self.inner.options.timeout).run_report().await
+    }
+
+    /// Lists the quotas of prefixes, after a change.
+    pub(crate) async fn quotas(
+        &self,
+        change: Option<&QuotaChange>,
+    ) -> Result<QuotaReport, ClientError> {
+        let kind = CallKind::Quota(change);
         Call::new(&self.inner, kind, self.inner.options.timeout).run_report().await
     }
 

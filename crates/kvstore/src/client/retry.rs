@@ -11,10 +11,13 @@ use super::server_pool::{PooledConnection, ServerChoice, ServerIndex, Unreachabl
 use super::session::{OpenRequest, RequestId};
 use crate::store::auth::AuthError;
 use crate::store::command::{Command, SessionTag};
+use crate::store::prefix_quota::QuotaChange;
 use crate::store::txn::Transaction;
+use crate::wire::activity::ActivityRequest;
 use crate::wire::auth::{AuthCall, AuthRequest, AuthResponse};
 use crate::wire::feed::FeedRequest;
 use crate::wire::frame::{self, FRAME_BYTES_MAX, Frame, FrameError};
+use crate::wire::quota::QuotaRequest;
 use crate::wire::read_txn::ReadTxn;
 use crate::wire::request::{self, Request};
 use crate::wire::snapshot::ExportRequest;
@@ -57,6 +60,8 @@ pub(super) enum Draft<'a> {
     Export(ExportRequest),
     Feed(FeedRequest),
     Usage(UsageRequest),
+    Activity,
+    Quota(Option<&'a QuotaChange>),
     Auth(&'a AuthRequest),
     Write(Route, SessionTag, WriteBody<'a>),
 }
@@ -88,6 +93,13 @@ impl Draft<'_> {
             Draft::Usage(request) => {
                 request.timeout_ms = timeout_ms;
                 frame::encode(out, id, request, FRAME_BYTES_MAX)
+            }
+            Draft::Activity => {
+                frame::encode(out, id, &ActivityRequest { timeout_ms }, FRAME_BYTES_MAX)
+            }
+            Draft::Quota(change) => {
+                let request = QuotaRequest { timeout_ms, change: change.cloned() };
+                frame::encode(out, id, &request, FRAME_BYTES_MAX)
             }
             Draft::Auth(request) => {
                 let call = AuthCall { timeout_ms, request: request.clone() };
@@ -228,6 +240,8 @@ impl<'a> Call<'a> {
                 | CallKind::Export(_)
                 | CallKind::Feed(_)
                 | CallKind::Usage(..)
+                | CallKind::Activity
+                | CallKind::Quota(_)
                 | CallKind::Auth(_),
             ) => ServerChoice::Any,
         }
@@ -307,7 +321,11 @@ impl<'a> Call<'a> {
         match &self.kind {
             _ if self.is_unverified(pooled) || !self.is_understood_by(pooled) => None,
             CallKind::Read(request) if is_streamed(request) => None,
-            CallKind::Export(_) | CallKind::Feed(_) | CallKind::Usage(..) => None,
+            CallKind::Export(_)
+            | CallKind::Feed(_)
+            | CallKind::Usage(..)
+            | CallKind::Activity
+            | CallKind::Quota(_) => None,
             CallKind::Read(request) | CallKind::Admin(request) => {
                 Some(Draft::Request(request.clone()))
             }
@@ -331,6 +349,8 @@ impl<'a> Call<'a> {
             }
             CallKind::Auth(request) => Ok(Draft::Auth(request)),
             CallKind::Export(request) => Ok(Draft::Export(*request)),
+            CallKind::Activity => Ok(Draft::Activity),
+            CallKind::Quota(change) => Ok(Draft::Quota(*change)),
             CallKind::Feed(request) => Ok(Draft::Feed(*request)),
             CallKind::Usage(query, consistency) => {
                 let (query, consistency) = ((*query).clone(), *consistency);

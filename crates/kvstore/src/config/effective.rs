@@ -60,6 +60,9 @@ impl FullConfig {
         settings.add_optional("auth.jwt_algorithm", self.auth.jwt.as_ref().map(|(name, _)| name));
         settings.add_path("auth.jwt_key", self.auth.jwt.as_ref().map(|(_, key)| key));
         settings.add_path("auth.jwt_signing_key", self.auth.jwt_signing_key.as_ref());
+        settings.add_path("audit.file", self.audit.file.as_ref());
+        settings.add("audit.size", Size(self.audit.bytes_max));
+        settings.add_list("audit.read_prefixes", &self.audit.read_prefixes);
         self.tls.iter().for_each(|tls| settings.add_tls(tls));
         settings.listed
     }

@@ -47,6 +47,7 @@
 //! that a misspelt setting is noticed when it is written and not when it is missed.
 
 mod address;
+mod audit;
 mod auth;
 mod data;
 mod effective;
@@ -68,6 +69,8 @@ pub use crate::compat::{Disk, Place};
 pub use address::{InvalidAddress, parse_address};
 #[doc(hidden)]
 pub use address::{host_of, ip_of, is_loopback, is_unspecified, port_of, socket_path, with_port};
+#[doc(hidden)]
+pub use audit::AuditConfig;
 #[doc(hidden)]
 pub use auth::AuthConfig;
 #[doc(hidden)]
@@ -95,7 +98,9 @@ pub use tls::{
     TlsOverrides, TlsProtocol, TlsVersion, Transition, system_ca_file,
 };
 #[doc(hidden)]
-pub use units::{Age, format_short_size, format_size, parse_duration, parse_ttl};
+pub use units::{
+    Age, format_short_size, format_size, parse_duration, parse_ttl, size as parse_size,
+};
 #[doc(hidden)]
 pub use url::Url;
 
@@ -151,6 +156,8 @@ pub struct FullConfig {
     pub http: HttpConfig,
     /// `[auth]`.
     pub auth: AuthConfig,
+    /// `[audit]`.
+    pub audit: AuditConfig,
     /// `[tls]`, if the file has that table.
     pub tls: Option<TlsConfig>,
     /// A program has generated the configuration, so there is no file to read again.
@@ -469,6 +476,7 @@ impl Default for FullConfig {
             history: HistoryConfig::default(),
             http: HttpConfig::default(),
             auth: AuthConfig::default(),
+            audit: AuditConfig::default(),
             tls: None,
             is_generated: false,
             lines: BTreeMap::new(),

@@ -1,6 +1,7 @@
 //! Reads the file by hand, key by key, because the errors are the point: each names the file and
 //! the line, says what is wrong, and what to write instead.
 
+mod audit;
 mod auth;
 mod history;
 mod http;
@@ -31,8 +32,9 @@ const HEARTBEATS: RangeInclusive<Duration> = Duration::from_millis(10)..=Duratio
 /// The longest time that a server may wait for a leader before it campaigns.
 const ELECTION_MAX: Duration = Duration::from_secs(3600);
 // What stands in the file outside of tables, and in each of its tables.
-const ROOT_KEYS: [&str; 10] =
-    ["cluster", "server", "node", "raft", "wal", "limits", "history", "http", "tls", "auth"];
+const ROOT_KEYS: [&str; 11] = [
+    "cluster", "server", "node", "raft", "wal", "limits", "history", "http", "tls", "auth", "audit",
+];
 const SERVER_KEYS: [&str; 8] =
     ["id", "name", "addr", "peer_urls", "listen", "http", "http_listen", "metrics_listen"];
 const NODE_KEYS: [&str; 12] = [
@@ -79,10 +81,11 @@ const AUTH_KEYS: [&str; 7] = [
     "jwt_key",
     "jwt_signing_key",
 ];
+const AUDIT_KEYS: [&str; 3] = ["file", "size", "read_prefixes"];
 const LIMITS_KEYS: [&str; 6] = ["key", "value", "request", "connections", "quota", "cache"];
 
 /// The tables other than `[tls]`, each with its keys.
-const TABLES: [(&str, &[&str]); 8] = [
+const TABLES: [(&str, &[&str]); 9] = [
     ("[server]", &SERVER_KEYS),
     ("node", &NODE_KEYS),
     ("raft", &RAFT_KEYS),
@@ -91,6 +94,7 @@ const TABLES: [(&str, &[&str]); 8] = [
     ("history", &HISTORY_KEYS),
     ("http", &HTTP_KEYS),
     ("auth", &AUTH_KEYS),
+    ("audit", &AUDIT_KEYS),
 ];
 
 /// Every key that a configuration may hold, tables among them.
@@ -187,6 +191,7 @@ fn document(file: File<'_>) -> Result<FullConfig, ConfigError> {
         tls: tls::read(&root)?,
         http: http::read(&root.table("http", &HTTP_KEYS)?)?,
         auth: auth::read(&root.table("auth", &AUTH_KEYS)?)?,
+        audit: audit::read(&root.table("audit", &AUDIT_KEYS)?)?,
         is_generated: file.is_generated,
         lines: lines::of(file, document.get_ref()),
     };

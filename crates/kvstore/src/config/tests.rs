@@ -142,7 +142,7 @@ fn a_misspelt_key_is_answered_with_the_closest() {
         (
             "[backup]\nkeep = \"1h\"",
             "kv.toml:9: unknown key \"backup\" in the file; valid keys: cluster, server, node, \
-             raft, wal, limits, history, http, tls, auth",
+             raft, wal, limits, history, http, tls, auth, audit",
         ),
         (
             "raft = 1",

@@ -26,7 +26,7 @@ pub(super) const DURATION_REMEDY: &str =
 pub(super) const RANGE_REMEDY: &str = "use a range MIN..MAX, such as \"500ms..1s\"";
 
 /// The bytes that `text` stands for.
-pub(super) fn size(text: &str) -> Option<u64> {
+pub fn size(text: &str) -> Option<u64> {
     quantity(text, &SIZE_UNITS)
 }
 

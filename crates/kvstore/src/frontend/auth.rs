@@ -9,6 +9,7 @@ use tokio::task::spawn_blocking;
 use super::handle::Handle;
 use super::passwords::check_hash;
 use super::tokens::{Login, Token};
+use crate::activity::{InFlight, Subject};
 use crate::service::{Caller, ErrorKind, Operation, Response, ResponseBody, Scope, ServiceError};
 use crate::store::auth::{
     Auth, AuthChange, AuthError, Password, Permission, PermissionKind, ROOT, User,
@@ -205,15 +206,20 @@ impl Handle {
         (user, password): (&str, Secret),
         deadline: Duration,
     ) -> Result<u64, ServiceError> {
-        if !self.login_policy().accepts_passwords {
-            return Err(AuthError::WrongPassword.into());
-        }
+        // A name that no user has may be a password that was typed in the wrong place.
+        let named = auth.user(user).map_or(Caller::Anonymous, |_| Caller::certificate(user));
+        let mut in_flight = InFlight::of(self.client(), &named, Subject::login());
         let expected = match auth.user(user).map(User::password) {
             Some(Password::Set(index, hash)) => Some((*index, hash.clone())),
             Some(Password::Never | Password::Removed) | None => None,
         };
         drop(auth);
-        self.passwords().verify(password, expected, self.time_until(deadline)).await
+        let verified = match self.login_policy().accepts_passwords {
+            true => self.passwords().verify(password, expected, self.time_until(deadline)).await,
+            false => Err(AuthError::WrongPassword.into()),
+        };
+        in_flight.set_outcome(verified.as_ref().err());
+        verified
     }
 
     fn time_until(&self, deadline: Duration) -> Duration {

@@ -1,5 +1,6 @@
 //! What a front end holds of its server.
 
+use std::net::SocketAddr;
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::{Duration, Instant};
 
@@ -14,6 +15,7 @@ use super::server_state::{PublishedState, ServerState};
 use super::tokens::{IssuedTokens, LoginPolicy};
 use super::watch::poll::Subscription;
 use super::watch::registry::SharedRegistry;
+use crate::activity::{Client, InFlight, Recorder};
 use crate::event::feed::{LogFeed, LogSubscription};
 use crate::metrics::WatchMetrics;
 use crate::service::{
@@ -45,6 +47,7 @@ pub(super) struct Shared {
     pub(super) issued_tokens: Mutex<IssuedTokens>,
     pub(super) login_policy: Arc<LoginPolicy>,
     pub(super) log: LogFeed,
+    pub(super) recorder: Arc<Recorder>,
 }
 
 /// A way to make requests to a running server, from any thread.
@@ -61,6 +64,7 @@ pub struct Handle {
     worker: u16,
     subscriptions: mpsc::Sender<Subscription>,
     watches: Arc<SharedRegistry>,
+    client: Client,
 }
 
 impl Handle {
@@ -69,15 +73,24 @@ impl Handle {
         worker: u16,
         subscriptions: mpsc::Sender<Subscription>,
     ) -> Handle {
-        Handle { shared, worker, subscriptions, watches: Arc::default() }
+        let client = Client::new(&shared.recorder, None);
+        Handle { shared, worker, subscriptions, watches: Arc::default(), client }
     }
 
-    /// Measures the watch streams of all workers.
+    /// The handle for a new connection. Its requests take turns with those of other connections,
+    /// and are recorded with this address.
+    #[must_use]
+    pub fn for_client(&self, address: Option<SocketAddr>) -> Handle {
+        Handle { client: Client::new(&self.shared.recorder, address), ..self.clone() }
+    }
+
+    /// Measures the watches of all workers.
     #[must_use]
     pub fn watch_metrics(&self) -> WatchMetrics {
         let mut total = WatchMetrics::default();
         let registries = self.shared.watches.get().into_iter().flatten();
         registries.filter_map(Weak::upgrade).for_each(|registry| registry.measure(&mut total));
+        total.watches = self.shared.recorder.watch_count();
         total
     }
 
@@ -91,11 +104,45 @@ impl Handle {
         operation: Operation,
         timeout: Duration,
     ) -> Result<Response, ServiceError> {
-        let effect = operation.effect_without_result();
-        let (now, (sender, receiver)) = (self.now(), oneshot::channel());
+        let now = self.now();
+        let mut in_flight = InFlight::new(&self.client, &caller, &operation, now);
+        let result = self.call_unrecorded(caller, operation, (now, timeout)).await;
+        in_flight.on_result(&result);
+        result
+    }
+
+    /// Like [`call`](Self::call) for a read. The request is recorded when the second result is
+    /// dropped, so that the front end can add the size of its response.
+    ///
+    /// # Errors
+    /// As for [`call`](Self::call).
+    pub async fn call_to_read(
+        &self,
+        caller: Caller,
+        operation: Operation,
+        timeout: Duration,
+    ) -> Result<(Response, InFlight), ServiceError> {
+        let now = self.now();
+        let mut in_flight = InFlight::new(&self.client, &caller, &operation, now);
+        let result = self.call_unrecorded(caller, operation, (now, timeout)).await;
+        in_flight.on_result(&result);
+        in_flight.on_view();
+        Ok((result?, in_flight))
+    }
+
+    /// Makes one of the requests that belong to a request of a client.
+    pub(super) async fn call_unrecorded(
+        &self,
+        caller: Caller,
+        operation: Operation,
+        (now, timeout): (Duration, Duration),
+    ) -> Result<Response, ServiceError> {
+        let (effect, connection) = (operation.effect_without_result(), self.client.number());
+        let (sender, receiver) = oneshot::channel();
         let reply_to = ReplyTo::new(self.worker, Recipient::Task(sender), &operation, now);
         let deadline = now + timeout.min(TIMEOUT_MAX);
-        let request = Request { caller, deadline, routing: Routing::Forward, operation };
+        let request =
+            Request { caller, connection, deadline, routing: Routing::Forward, operation };
         self.shared.queue.push((reply_to, request))?;
         receiver.await.unwrap_or_else(|_| Err(ServiceError::shutting_down().with_effect(effect)))
     }
@@ -176,7 +223,7 @@ impl Handle {
         timeout: Duration,
     ) -> Result<Arc<View>, ServiceError> {
         let operation = Operation::WaitForRevision(revision);
-        into_view(self.call(Caller::Server, operation, timeout).await?)
+        into_view(self.call_unrecorded(Caller::Server, operation, (self.now(), timeout)).await?)
     }
 
     /// Returns a view that is not older than any that was returned before.
@@ -225,6 +272,10 @@ impl Handle {
         &self.shared.login_policy
     }
 
+    pub(super) fn client(&self) -> &Client {
+        &self.client
+    }
+
     pub(super) fn worker(&self) -> u16 {
         self.worker
     }
@@ -235,7 +286,7 @@ impl Handle {
     }
 }
 
-fn into_view(response: Response) -> Result<Arc<View>, ServiceError> {
+pub(super) fn into_view(response: Response) -> Result<Arc<View>, ServiceError> {
     match response.body {
         ResponseBody::View(view) => Ok(view),
         _ => Err(ServiceError::not_applied(ErrorKind::Internal, "a read returned no view")),

@@ -2,6 +2,7 @@
 //! accepts and counts the connections, and the front end serves them on the workers.
 
 use std::fmt::Debug;
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
@@ -32,6 +33,8 @@ pub struct HttpConnection {
     pub stream: DetachedHttpStream,
     /// The holder of the client certificate; anonymous without one.
     pub caller: Caller,
+    /// The client's address. A Unix socket has none.
+    pub address: Option<SocketAddr>,
     /// Whether the listener is bound to a loopback address.
     pub is_loopback: bool,
     /// Whether the listener serves only health checks and metrics. It must not reach any data.

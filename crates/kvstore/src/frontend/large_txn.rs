@@ -6,9 +6,12 @@ use std::time::Duration;
 use tokio::task::spawn_blocking;
 
 use super::handle::Handle;
-use crate::service::{Caller, Effect, ErrorKind, Response, ResponseBody, Scope, ServiceError};
+use crate::activity::{InFlight, Subject};
+use crate::service::{
+    Caller, Effect, ErrorKind, Operation, Proposal, Response, ResponseBody, Scope, ServiceError,
+};
 use crate::store::upload::{PART_BYTES, REQUEST_BYTES_MAX, TxnPayload, UploadId};
-use crate::store::{FeatureLevel, WriteOutcome};
+use crate::store::{Extension, FeatureLevel, WriteOutcome};
 use crate::wire::request::Consistency;
 
 /// The total size of the requests that one server uploads at a time. The store has room for the
@@ -27,6 +30,24 @@ impl Handle {
         (payload, request_bytes): (TxnPayload, usize),
         timeout: Duration,
     ) -> Result<Response, ServiceError> {
+        let mut in_flight = InFlight::of(self.client(), &caller, Subject::of_txn(&payload.txn));
+        in_flight.add_bytes(request_bytes);
+        let result = self.upload(caller, (payload, request_bytes), timeout).await;
+        in_flight.on_result(&result);
+        result
+    }
+
+    async fn upload(
+        &self,
+        caller: Caller,
+        (payload, request_bytes): (TxnPayload, usize),
+        timeout: Duration,
+    ) -> Result<Response, ServiceError> {
+        let write = async |command: Extension| {
+            let proposal =
+                Operation::Propose(Proposal::new(command.to_bytes(None), self.limits())?);
+            self.call_unrecorded(caller.clone(), proposal, (self.now(), timeout)).await
+        };
         // An older leader cannot decode these commands, so its error would not name the level.
         if self.state().level < FeatureLevel::LARGE {
             let needs = (Consistency::Linearizable, FeatureLevel::LARGE);
@@ -44,10 +65,9 @@ impl Handle {
             spawn_blocking(split).await.map_err(|_| ServiceError::shutting_down())??;
         for part in parts {
             // Even if the outcome of a part is unknown, the transaction has not been proposed.
-            let written = self.write(caller.clone(), part.to_bytes(None), timeout).await;
-            written.map_err(|error| error.with_effect(Effect::NotApplied))?;
+            write(part).await.map_err(|error| error.with_effect(Effect::NotApplied))?;
         }
-        let response = self.write(caller, last.to_bytes(None), timeout).await?;
+        let response = write(last).await?;
         match response.body {
             ResponseBody::Written(_, Ok(WriteOutcome::Recorded)) => {
                 Err(overloaded("the cluster has dropped a part of this large write"))

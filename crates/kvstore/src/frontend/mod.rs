@@ -10,6 +10,7 @@
 //! | `large_txn.rs` | writes that take several log entries |
 //! | `load.rs` | loads stored values on the threads of `load_threads.rs` |
 //! | `admin.rs`, `backup.rs` | the calls for operators, and the download of a backup |
+//! | `activity.rs`, `quota.rs` | the calls for `kvctl top` and `kvctl quota` |
 //! | `auth.rs`, `passwords.rs`, `tokens.rs` | logins, and the management of users and roles |
 //! | `pool.rs`, `worker.rs` | the workers, and the way back from the event loop |
 //! | `server_state.rs` | the IDs, term and leader of the server, readable without a lock |
@@ -18,6 +19,7 @@
 //! | `native/` | the front end of the binary protocol |
 //! | `http.rs`, `http_stream.rs` | the interface to the front end of the HTTP address |
 
+mod activity;
 mod admin;
 mod auth;
 mod backup;
@@ -32,6 +34,7 @@ mod native;
 mod passwords;
 mod pool;
 mod queue;
+mod quota;
 mod server_state;
 mod tokens;
 mod usage;
@@ -39,6 +42,7 @@ mod views;
 mod watch;
 mod worker;
 
+pub use crate::activity::InFlight;
 pub use auth::Stamped;
 pub use backup::Backup;
 pub use handle::Handle;

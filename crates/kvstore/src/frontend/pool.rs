@@ -21,6 +21,7 @@ use super::server_state::PublishedState;
 use super::tokens::LoginPolicy;
 use super::watch::registry::SharedRegistry;
 use super::worker::{Mail, Worker, WorkerParts};
+use crate::activity::Recorder;
 use crate::event::feed::LogFeed;
 use crate::service::PENDING_BYTES_MAX;
 use crate::store::View;
@@ -49,6 +50,7 @@ pub(crate) struct PoolOptions {
     pub(crate) http: Option<Arc<dyn HttpFrontEnd>>,
     pub(crate) login_policy: Arc<LoginPolicy>,
     pub(crate) log: LogFeed,
+    pub(crate) recorder: Arc<Recorder>,
     /// Builds the runtime of an I/O thread.
     pub(crate) runtime: fn() -> io::Result<LocalRuntime>,
 }
@@ -91,6 +93,7 @@ impl WorkerPool {
             issued_tokens: Default::default(),
             login_policy: Arc::clone(&options.login_policy),
             log: options.log.clone(),
+            recorder: Arc::clone(&options.recorder),
         });
         let memory_bytes_max = PENDING_BYTES_MAX / u64::from(options.io_threads.max(1));
         let parts_of = |worker: u16| {
@@ -216,6 +219,7 @@ impl Drop for WorkerPool {
             // A panic was reported when it happened.
             let _ = thread.join();
         }
+        self.shared.recorder.flush_audit();
     }
 }
 

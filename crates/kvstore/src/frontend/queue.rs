@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use tokio::sync::{Notify, oneshot};
 
+use crate::activity::timestamp;
 use crate::metrics::RequestType;
 use crate::service::{Operation, PENDING_BYTES_MAX, Request, Requester, Response, ServiceError};
 
@@ -39,14 +40,7 @@ impl ReplyTo {
             Operation::Admin(_) => Some(RequestType::Admin),
             Operation::WaitForRevision(_) => None,
         };
-        ReplyTo { worker, target, request_type, arrived_us: ReplyTo::timestamp(now) }
-    }
-
-    /// A time in microseconds, which fits into the padding of this type. It wraps around after 71
-    /// minutes, which is far longer than a request can take.
-    #[inline]
-    pub(crate) fn timestamp(now: Duration) -> u32 {
-        now.as_micros() as u32
+        ReplyTo { worker, target, request_type, arrived_us: timestamp(now) }
     }
 
     /// The type of the request, and the microseconds from its arrival to a later timestamp.

@@ -1,6 +1,7 @@
 //! The state machine of a server: the store, and what the service must know about the moment at
 //! which a command was applied.
 
+use std::collections::VecDeque;
 use std::io::{self, Read, Write};
 use std::ops::{ControlFlow, Range};
 use std::sync::Arc;
@@ -12,10 +13,15 @@ use raft::{BackgroundWork, SlowCommand, StateMachine, Undecodable};
 
 use super::background::{BackgroundCommand, INLINE_WORK_MAX};
 use super::{apply_prefetched, checkpoint};
+use crate::store::auth::AuthError;
 use crate::store::{
-    LoadError, LogCommand, Mutation, Revision, SessionTag, Store, TreePath, View, WriteResult,
+    LoadError, LogCommand, Mutation, Revision, SessionTag, Store, TreePath, View, WriteError,
+    WriteResult,
 };
 use crate::value_files::ValueFiles;
+
+/// The number of denied commands that are remembered for `kvctl log`.
+const DENIED_MAX: usize = 1 << 16;
 
 /// A store that is observed while it applies commands. Observations are not replicated state.
 #[derive(Debug)]
@@ -38,6 +44,10 @@ struct Observer {
     /// A copy of the store is wanted as of this entry.
     image_index: Option<u64>,
     image: Option<Box<Store>>,
+    /// The indexes of the latest commands that were denied, in ascending order.
+    denied: VecDeque<u64>,
+    /// `denied` is complete for the entries after this one.
+    denials_known_after: u64,
 }
 
 /// What happened since the observations were last taken.
@@ -54,7 +64,8 @@ impl Machine {
     /// Observes `store` from now on.
     #[must_use]
     pub fn new(store: Store) -> Machine {
-        Machine { store, observer: Observer::default(), lost_keys: Vec::new() }
+        let observer = Observer { denials_known_after: store.applied(), ..Observer::default() };
+        Machine { store, observer, lost_keys: Vec::new() }
     }
 
     /// The store.
@@ -76,6 +87,13 @@ impl Machine {
     /// when a snapshot is installed starts without them.
     pub(crate) fn observe_sessions(&mut self, nonces: Range<u64>) {
         self.observer.nonces = nonces;
+    }
+
+    /// Whether the command at this index was denied, if that is known.
+    #[cfg(feature = "server")]
+    pub(crate) fn was_denied(&self, index: Index) -> Option<bool> {
+        let Observer { denied, denials_known_after, .. } = &self.observer;
+        (index.0 > *denials_known_after).then(|| denied.binary_search(&index.0).is_ok())
     }
 
     /// Takes what has happened since the last call.
@@ -162,11 +180,22 @@ impl Observer {
         (index, command): (Index, &LogCommand<'_>),
         applied: WriteResult,
     ) {
+        if let Err(WriteError::Auth(error)) = applied {
+            self.on_auth_error(index, error);
+        }
         // A client can name any session. The result of its command is not that of a forwarded one.
         if let Some(tag) = command.session.filter(|tag| self.nonces.contains(&tag.session.nonce))
             && (command.is_forwarded() || !store.auth().is_enabled())
         {
             self.observations.commands.push((tag, index, applied));
+        }
+    }
+
+    #[cold]
+    fn on_auth_error(&mut self, index: Index, error: AuthError) {
+        self.denied.extend(error.is_denial().then_some(index.0));
+        if self.denied.len() > DENIED_MAX {
+            self.denials_known_after = self.denied.pop_front().unwrap_or_default();
         }
     }
 

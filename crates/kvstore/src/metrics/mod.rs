@@ -55,6 +55,12 @@ pub struct ServerMetrics {
     pub syncs_on_thread: bool,
     /// Whether it refuses writes that add data.
     pub refuses_writes: bool,
+    /// The writes that wait for admission.
+    pub queued_writes: u64,
+    /// The lines that the audit log has dropped.
+    pub lost_audit_lines: u64,
+    /// How much of its quota the fullest prefix uses, in percent.
+    pub prefix_quota_percent: u64,
     /// The log index at which its data was last compared with that of other members.
     pub compared_index: u64,
     /// Whether its data differed then, and did not have the majority.
@@ -275,12 +281,19 @@ pub enum SlowCause {
     NoLeader,
     /// Other servers, or the network.
     Replication,
+    /// Other writes, behind which it waited for admission.
+    Queue,
 }
 
 impl SlowCause {
     /// All causes, in the order of their discriminants.
-    pub const ALL: [SlowCause; 4] =
-        [SlowCause::Disk, SlowCause::EventLoop, SlowCause::NoLeader, SlowCause::Replication];
+    pub const ALL: [SlowCause; 5] = [
+        SlowCause::Disk,
+        SlowCause::EventLoop,
+        SlowCause::NoLeader,
+        SlowCause::Replication,
+        SlowCause::Queue,
+    ];
 
     /// The name in metrics and in the log.
     #[must_use]
@@ -290,6 +303,7 @@ impl SlowCause {
             SlowCause::EventLoop => "event-loop",
             SlowCause::NoLeader => "no-leader",
             SlowCause::Replication => "replication",
+            SlowCause::Queue => "queue",
         }
     }
 }

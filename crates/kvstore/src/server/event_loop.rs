@@ -2,6 +2,7 @@
 //! have arrived to the service, runs the replica, and delivers the responses.
 
 use std::rc::Rc;
+use std::sync::Arc;
 use std::time::Duration;
 
 use raft::driver::Input;
@@ -17,11 +18,13 @@ use super::options::TurnRunner;
 use super::snapshot_jobs;
 use super::state::{Server, SharedServer};
 use super::warnings::disk_space::no_space;
+use crate::activity::timestamp;
 use crate::clock;
 use crate::frontend::{ReplyTo, Submission, WorkerPool};
 use crate::leader::maintenance::LeaderState;
 use crate::service::{Service, member_number};
 use crate::store::Store;
+use crate::store::auth::Auth;
 
 /// The longest that a server that stops waits for another one to lead.
 const TRANSFER_TIMEOUT: Duration = Duration::from_secs(1);
@@ -40,6 +43,8 @@ pub(super) struct EventLoop {
     timer: LoopTimer,
     /// Empty between turns. It is kept for its capacity.
     submissions: Vec<Submission>,
+    /// The users by which requests are named.
+    auth: Arc<Auth>,
     pub(super) turn_runner: Option<Box<dyn TurnRunner>>,
 }
 
@@ -50,7 +55,8 @@ impl EventLoop {
         workers: Rc<WorkerPool>,
         timer: LoopTimer,
     ) -> EventLoop {
-        EventLoop { server, service, workers, timer, submissions: Vec::new(), turn_runner: None }
+        let (submissions, auth) = Default::default();
+        EventLoop { server, service, workers, timer, submissions, auth, turn_runner: None }
     }
 
     /// Takes turns until an error ends the server.
@@ -146,6 +152,11 @@ impl EventLoop {
             }
         };
         let deadline = self.service.next_deadline().map_or(deadline, |it| it.min(deadline));
+        server.meter.on_queued_writes(now, self.service.queued_writes());
+        if let Some(slow) = server.recorder.take_slow_request() {
+            let shows_keys = server.local.store().is_some_and(|it| !it.auth().is_enabled());
+            server.events.log(server.meter.slow_request_record(slow, shows_keys));
+        }
         server.check_leader_silence();
         server.meter.on_sleep(deadline);
         Ok(server.local.started + deadline)
@@ -158,12 +169,9 @@ impl EventLoop {
         if responses.len() == 0 {
             return;
         }
-        let (meter, time) = (&mut server.meter, (now, ReplyTo::timestamp(now)));
+        let (meter, time) = (&mut server.meter, (now, timestamp(now)));
         responses.as_slice().iter().for_each(|response| meter.on_response(time, response));
         self.workers.deliver(responses);
-        if let Some(slow) = meter.take_slow_request() {
-            server.events.log(slow.record());
-        }
     }
 
     /// Runs the replica once, and passes the results on. Returns when to run it again at the
@@ -209,6 +217,12 @@ impl EventLoop {
         }
         if let Some(node) = server.local.node() {
             self.workers.state().update(node.term(), node.leader(), server.local.level());
+        }
+        if let Some(auth) = server.local.store().map(Store::shared_auth)
+            && !Arc::ptr_eq(auth, &self.auth)
+        {
+            self.auth = Arc::clone(auth);
+            server.recorder.set_auth(Arc::clone(auth));
         }
         self.service.take_pinned_views().iter().for_each(|it| self.workers.before_compaction(it));
         if server.emit_node_events(events) {

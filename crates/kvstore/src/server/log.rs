@@ -5,7 +5,8 @@ use raft::node::{Configuration, EntryKind, Index};
 
 use crate::server::events::members::Members;
 use crate::server::local::LocalMember;
-use crate::service::{ErrorKind, ServiceError};
+use crate::service::{ErrorKind, Machine, ServiceError};
+use crate::store::auth::{AuthError, Caller, Need};
 use crate::store::{FeatureLevel, LogCommand, Mutation, command};
 use crate::wire::response::{self, LogEntries, LogEntry};
 
@@ -48,6 +49,9 @@ pub(super) fn log_entries(
             }
         };
         text.truncate(text.floor_char_boundary(LOG_TEXT_BYTES_MAX));
+        if let (EntryKind::Command, Some(machine)) = (entry.kind, running.replica().machine()) {
+            text += denial_mark(machine, entry.index, payload);
+        }
         LogEntry { index: entry.index.0, term: entry.term.0, kind, text }
     });
     let fits = |entry: &LogEntry| {
@@ -60,6 +64,21 @@ pub(super) fn log_entries(
         commit: status.commit.0,
         entries: entries.take_while(fits).collect(),
     })
+}
+
+/// A command is authorized only when it is applied, so the log also has those that were denied. A
+/// server does not know that of the entries before the snapshot with which it has started.
+fn denial_mark(machine: &Machine, index: Index, command: &Bytes) -> &'static str {
+    let is_forbidden = |command: &LogCommand<'_>| {
+        let caller = command.envelope.as_ref().map_or(&Caller::Anonymous, |it| &it.caller);
+        let allowed = machine.store().authorize(caller, Need::Command(&command.mutation, &[]));
+        matches!(allowed, Err(AuthError::PermissionDenied(_)))
+    };
+    match machine.was_denied(index) {
+        Some(true) => "   [denied]",
+        None if LogCommand::with_entry(command, is_forbidden) == Ok(true) => "   [probably denied]",
+        _ => "",
+    }
 }
 
 /// The highest feature level that an entry of the log raises the cluster to. It reads the whole

@@ -30,6 +30,7 @@
 //! `../service/`, for which `host.rs` implements the interface to the server. Whether a message of
 //! another server is accepted is decided in [`peer_identity`](crate::peer_identity).
 
+mod audit;
 mod bootstrap;
 mod check;
 mod comparison;
@@ -138,7 +139,7 @@ use self::settings::Settings;
 use self::state::{Server, SharedServer};
 use self::tls::ServerTls;
 use crate::frontend::{HttpFrontEnd, PoolOptions, WorkerPool};
-use crate::service::{Service, ServiceOptions};
+use crate::service::{AdmissionLimits, Service, ServiceOptions};
 use crate::store::compression::Compression;
 
 /// The time that requests in flight have to finish when the server shuts down.
@@ -235,7 +236,8 @@ fn start_workers(
     wake: Arc<Notify>,
     http: Option<Arc<dyn HttpFrontEnd>>,
 ) -> Result<(Rc<WorkerPool>, EventLoop), ServeError> {
-    let Server { settings, local, events, .. } = &*server.borrow();
+    let Server { settings, local, events, recorder, .. } = &*server.borrow();
+    audit::start(recorder, &settings.config.audit, local.me.id, events.logger())?;
     let workers = WorkerPool::start(&PoolOptions {
         io_threads,
         started: local.started.into_std(),
@@ -246,6 +248,7 @@ fn start_workers(
         http,
         login_policy: Arc::clone(&settings.login_policy),
         log: events.logger().feed(),
+        recorder: Arc::clone(recorder),
         runtime: local_runtime,
     });
     let workers = Rc::new(workers.map_err(ServeError::Runtime)?);
@@ -254,6 +257,7 @@ fn start_workers(
         limits: settings.config.limits.command,
         nonce: getrandom::u64()?,
         compression: Compression::IfWorthwhile,
+        admission: AdmissionLimits::default(),
     });
     service.advertise(settings.attributes());
     let timer = LoopTimer::new(wake);

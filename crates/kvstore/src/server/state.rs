@@ -28,6 +28,7 @@ use super::settings::Settings;
 use super::sync_policy::SyncPolicy;
 use super::tls::{Rejections, ServerTls};
 use super::warnings::Warnings;
+use crate::activity::Recorder;
 use crate::leader::maintenance::Maintenance;
 use crate::service::ValueCheck;
 use crate::transport::command_buffer::CommandBuffer;
@@ -57,6 +58,7 @@ pub(super) struct Server {
     /// The checks that the service has requested in this turn.
     pub(super) value_checks: Vec<ValueCheck>,
     pub(super) meter: Meter,
+    pub(super) recorder: Arc<Recorder>,
     pub(super) sync_policy: SyncPolicy,
     /// Where the commands that peers send are kept.
     pub(super) command_buffer: CommandBuffer,
@@ -78,8 +80,10 @@ impl Server {
     ) -> Self {
         let settings = Rc::new(settings);
         let (config, rejections) = (&settings.config, Rejections::new(events.logger().clone()));
+        let local = LocalMember::new(Rc::clone(&settings), data_dir);
         Self {
-            local: LocalMember::new(Rc::clone(&settings), data_dir),
+            recorder: Arc::new(Recorder::new(local.started.into_std(), config.node.slow_request)),
+            local,
             bootstrap: BootstrapState::default(),
             peers: Peers::with_hold(settings.level_hold),
             authorizer: Authorizer::new(config.tls.as_ref(), rejections.clone()),

@@ -54,7 +54,10 @@ impl Operation {
                 )
                 | Admin::Cluster(_) => Need::AnyUser,
                 Admin::Inspect(
-                    Inspection::Log { .. } | Inspection::Feed { .. } | Inspection::Metrics,
+                    Inspection::Log { .. }
+                    | Inspection::Feed { .. }
+                    | Inspection::Metrics
+                    | Inspection::Activity(_),
                 )
                 | Admin::Snapshot(_)
                 | Admin::Purge

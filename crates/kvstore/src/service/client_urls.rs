@@ -93,6 +93,7 @@ impl<R: Requester> Service<R> {
         let key = MemberKey { id: member.id.to_string(), incarnation: member.incarnation.0 };
         let command = Extension::set_attributes(key, attributes);
         let request = Request {
+            connection: 0,
             caller: Caller::Server,
             deadline: now + TIMEOUT_MAX,
             routing: Routing::LeaderOnly,

@@ -10,6 +10,7 @@ use std::time::Duration;
 use super::authorize::is_retry;
 use super::error::{Effect, ServiceError};
 use super::host::Host;
+use super::prefix_quota::has_prefix_quotas;
 use super::request::{Operation, Proposal, Request, Requester};
 use super::state::Service;
 use super::table::Pending;
@@ -18,7 +19,8 @@ use crate::machine::background::INLINE_WORK_MAX;
 use crate::store::SessionTag;
 use crate::store::damage::Cached;
 
-/// Whether the result of a request may depend on a value that cannot be read.
+/// Whether the result of a request may depend on a value that cannot be read. The check also joins
+/// a large transaction for the quotas of prefixes.
 #[inline]
 pub(super) fn needs_check(host: &impl Host, request: &Request) -> bool {
     let Operation::Propose(proposal @ Proposal { needs_value_check: true, .. }) =
@@ -26,6 +28,9 @@ pub(super) fn needs_check(host: &impl Host, request: &Request) -> bool {
     else {
         return false;
     };
+    if proposal.is_large && has_prefix_quotas(host) {
+        return true;
+    }
     let store = host.store().filter(|it| it.value_files().is_some_and(|it| it.file_bytes() > 0));
     store.and_then(|store| Some((store, proposal.decode()?))).is_some_and(|(store, command)| {
         store.work_of(&command.mutation, INLINE_WORK_MAX) > INLINE_WORK_MAX
@@ -65,13 +70,19 @@ impl<R: Requester> Service<R> {
                     let error = ServiceError::from(error.clone()).with_effect(effect);
                     self.respond(host, now, key, Err(error));
                 }
-                _ => self.dispatch(host, now, key),
+                checked => {
+                    let request = self.table.get_mut(key).map(|it| &mut it.request.operation);
+                    if let (Some(Operation::Propose(it)), Some(Ok(growth))) = (request, checked) {
+                        it.checked_growth = growth.clone().map(Box::new);
+                    }
+                    self.dispatch(host, now, key);
+                }
             }
         }
     }
 
     /// An earlier attempt of the same write may have been proposed before the damage occurred.
-    fn effect_of_refusal(&self, key: usize, refused: &Pending<R>) -> Effect {
+    pub(super) fn effect_of_refusal(&self, key: usize, refused: &Pending<R>) -> Effect {
         let write = write_of(refused);
         let mut others = self.table.iter().filter(|(other, _)| *other != key);
         match write.is_some() && others.any(|(_, other)| write_of(other) == write) {

@@ -10,6 +10,7 @@ use super::error::{ErrorKind, ServiceError};
 use super::forward::leader::respond_to_member;
 use super::host::Host;
 use super::lease::Served;
+use super::prefix_quota::has_prefix_quotas;
 use super::request::{Access, Admin, Operation, Request, Requester, Routing};
 use super::response::ResponseBody;
 use super::state::Service;
@@ -47,7 +48,16 @@ impl<R: Requester> Service<R> {
     /// Submits a request. `now` must have been read after the request arrived: a lease is renewed
     /// from that time on.
     #[inline]
-    pub fn submit(
+    pub fn submit(&mut self, host: &mut impl Host, now: Duration, requester: R, request: Request) {
+        match request.operation {
+            Operation::Propose(_) => self.submit_write(host, now, requester, request),
+            _ => self.start(host, now, requester, request),
+        }
+    }
+
+    /// Starts a request that need not wait for admission, or no longer.
+    #[inline]
+    pub(super) fn start(
         &mut self,
         host: &mut impl Host,
         now: Duration,
@@ -89,7 +99,10 @@ impl<R: Requester> Service<R> {
         {
             return self.respond_to(host, now, origin, Err(error));
         }
-        let key = self.table.insert(Pending { origin, request, arrived: now, bytes, reserved: 0 });
+        let is_admitted =
+            matches!((&origin, &request.operation), (Origin::Local(_), Operation::Propose(_)));
+        let pending = Pending { origin, request, arrived: now, bytes, is_admitted, reserved: 0 };
+        let key = self.table.insert(pending);
         self.dispatch(host, now, key);
     }
 
@@ -137,8 +150,12 @@ impl<R: Requester> Service<R> {
             Ok(Step::WaitForLeader) => return self.wait_for_leader(host, key),
             Err(error) => Err(error),
         };
-        let admitted =
-            input.and_then(|input| Ok(self.reserve_quota(host, key, queueing)?.then_some(input)));
+        let admitted = input.and_then(|input| {
+            if has_prefix_quotas(host) {
+                self.reserve_prefixes(host, key)?;
+            }
+            Ok(self.reserve_quota(host, key, queueing)?.then_some(input))
+        });
         match admitted {
             Ok(Some(input)) => host.push(input),
             Ok(None) => {}
@@ -189,7 +206,8 @@ impl<R: Requester> Service<R> {
             }
         }
         // The entries of earlier leaders have no reservations, so they must be applied first.
-        if access == Access::Write && host.quota().is_some() && !has_applied_own_term(node) {
+        let has_quota = || host.quota().is_some() || has_prefix_quotas(host);
+        if access == Access::Write && has_quota() && !has_applied_own_term(node) {
             return Ok(Step::WaitForLeader);
         }
         if access == Access::Write && authorize::needs_confirmation(host, request) {

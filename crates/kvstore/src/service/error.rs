@@ -72,6 +72,8 @@ pub enum ErrorKind {
     Member(MemberError),
     /// The alarm CORRUPT is active. It can be raised only at feature level 4.
     Corrupt,
+    /// The write would exceed the quota of a prefix. Those exist only at feature level 5.
+    PrefixQuota,
 }
 
 /// Why a [`NumberedChange`](super::NumberedChange) was refused. Add new variants at the end.

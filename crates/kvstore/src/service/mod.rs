@@ -12,10 +12,11 @@
 //! | `request.rs`, `response.rs`, `error.rs` | the types that front ends use |
 //! | `host.rs` | what the service needs from its server |
 //! | `table.rs`, `state.rs` | the requests in flight |
+//! | `admission/` | whose write enters the log next |
 //! | `dispatch.rs` | from a request to the replica |
 //! | `authorize.rs` | what each operation needs, and when that is checked |
 //! | `catch_up.rs` | when a server that has started may serve stale reads |
-//! | `quota.rs` | which writes fit the storage quota |
+//! | `quota.rs`, `prefix_quota.rs` | which writes fit the storage quota, and those of prefixes |
 //! | `compared_values.rs`, `value_check.rs` | the stored values that a command compares |
 //! | `turn.rs` | from the replica to a response |
 //! | `waiting.rs` | waits for a leader or a revision, and deadlines |
@@ -25,6 +26,7 @@
 //! | `forward/` | forwarding, on the follower and on the leader |
 
 mod admin;
+mod admission;
 mod alarm;
 mod authorize;
 mod catch_up;
@@ -38,6 +40,8 @@ mod host;
 mod lease;
 mod members;
 mod peer_urls;
+mod prefix_quota;
+mod prefix_reservations;
 mod publisher;
 mod quota;
 mod refusal;
@@ -53,6 +57,7 @@ pub use crate::etcd_members::{member_number, peer_urls};
 pub use crate::machine::background::BackgroundCommand;
 pub use crate::machine::observed::Machine;
 pub use crate::store::auth::Caller;
+pub use admission::state::AdmissionLimits;
 pub use error::{Effect, ErrorKind, MemberError, Outage, ServiceError};
 pub use forward::message::{Attempt, ForwardMessage, ForwardedOperation};
 pub use host::{Host, SendError};

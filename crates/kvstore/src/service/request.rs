@@ -13,8 +13,9 @@ use crate::store::command::{
 };
 use crate::store::cost::growth_max;
 use crate::store::nested::{NESTED_ITEMS_MAX, NestedTxn};
+use crate::store::prefix_quota::PrefixGrowth;
 use crate::store::{
-    self, Extension, FeatureLevel, Keys, LogCommand, Mutation, Revision, SessionTag, Store,
+    self, Class, Extension, FeatureLevel, Keys, LogCommand, Mutation, Revision, SessionTag, Store,
     Undecodable, UrlList,
 };
 use crate::wire::admin::MemberChange;
@@ -35,6 +36,8 @@ const OLD_VALUE_BYTES_MAX: u32 = 1 << 20;
 pub struct Request {
     /// On whose behalf it is made.
     pub caller: Caller,
+    /// The number of the connection on which it has arrived, or 0.
+    pub connection: u32,
     /// When it ends at the latest, on the server's monotonic clock.
     pub deadline: Duration,
     /// What happens if this server is not the leader.
@@ -163,6 +166,8 @@ pub enum Inspection {
     Metrics,
     /// The members of its cluster, each with its own report.
     Overview(PeerReports),
+    /// What the clients of each member do.
+    Activity(PeerReports),
     /// Entries of its own log, committed or not.
     Log {
         /// The first index.
@@ -204,6 +209,12 @@ pub struct Proposal {
     uploaded_bytes: u32,
     /// It may compare or keep values, and this server has not tried to load them yet.
     pub(super) needs_value_check: bool,
+    /// It is a compaction or an administrative command, which does not wait for admission.
+    pub(super) is_urgent: bool,
+    /// It ends an upload, so its keys are known only after the check of its values.
+    pub(super) is_large: bool,
+    /// What that check has found it to add to the prefixes with a quota.
+    pub(super) checked_growth: Option<Box<PrefixGrowth>>,
     reads: Option<Box<[Keys]>>,
 }
 
@@ -225,6 +236,13 @@ impl Proposal {
             kept_values,
             uploaded_bytes: small(mutation.uploaded_bytes()),
             needs_value_check: kept_values > 0 || mutation.may_compare_values(),
+            is_urgent: match mutation {
+                Mutation::Compact(..) => true,
+                Mutation::UploadPart(_) => false,
+                other => other.class() != Class::Data,
+            },
+            is_large: matches!(mutation, Mutation::LargeTxn(_)),
+            checked_growth: None,
             reads: None,
         }
     }
@@ -275,6 +293,12 @@ impl Proposal {
             "every member must decode it"
         );
         Ok(Proposal::valid(command, level, &mutation))
+    }
+
+    /// The encoded command.
+    #[must_use]
+    pub fn command(&self) -> &Bytes {
+        &self.command
     }
 
     /// Decodes the command, for the rare decisions that need more than the fields of this type.
@@ -393,6 +417,12 @@ impl Operation {
     pub(super) fn numbered_change(&self) -> Option<&NumberedChange> {
         let Operation::Admin(admin) = self else { return None };
         if let Admin::ChangeByNumber(change) = &**admin { Some(change) } else { None }
+    }
+
+    /// The size of its command, or 0 if it is no write.
+    #[must_use]
+    pub fn command_bytes(&self) -> u64 {
+        if let Operation::Propose(proposal) = self { proposal.command.len() as u64 } else { 0 }
     }
 
     /// What is known of the operation if it ends without a result.

@@ -16,6 +16,7 @@ use crate::store::{
     Action, Alarm, AlarmKind, Alarms, FeatureLevel, PageBudget, Rejection, Revision, Store,
     Unloaded, View, WriteResult,
 };
+use crate::wire::activity::ClusterActivity;
 use crate::wire::details::DetailReport;
 use crate::wire::feed::FeedPage;
 use crate::wire::lease::LeasePage;
@@ -79,6 +80,13 @@ pub enum Report {
     Metrics(Box<ServerMetrics>),
     /// The members with their own reports.
     Overview(Overview),
+    /// What the clients of each member do.
+    Activity {
+        /// The latest reports.
+        report: ClusterActivity,
+        /// Whether newer ones were requested and should arrive soon.
+        is_awaited: bool,
+    },
 }
 
 /// The members of a cluster with their own reports.

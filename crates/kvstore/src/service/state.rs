@@ -7,6 +7,7 @@ use std::vec::Drain;
 
 use raft::node::{Node, NodeId, RoleName, Term};
 
+use super::admission::state::{Admission, AdmissionLimits};
 use super::alarm::SpaceAlarm;
 use super::catch_up::CatchUp;
 use super::error::{Outage, ServiceError};
@@ -25,7 +26,7 @@ use crate::store::compression::{Compression, Compressor};
 use crate::store::{Revision, Store, View};
 
 /// The settings of a service.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Debug)]
 pub struct ServiceOptions {
     /// The longest election timeout.
     pub election_timeout: Duration,
@@ -35,6 +36,8 @@ pub struct ServiceOptions {
     pub nonce: u64,
     /// Which commands are compressed while this server leads.
     pub compression: Compression,
+    /// How many writes may be in flight, and how many may wait.
+    pub admission: AdmissionLimits,
 }
 
 /// Everything about the Raft node that a waiting request can be waiting for.
@@ -68,6 +71,7 @@ impl Leadership {
 pub struct Service<R> {
     pub(super) options: ServiceOptions,
     pub(super) compressor: Compressor,
+    pub(super) admission: Admission<R>,
     pub(super) table: RequestTable<R>,
     pub(super) forwarder: Forwarder<R>,
     pub(super) watching: Watching,
@@ -106,8 +110,8 @@ impl<R: Requester> Service<R> {
     #[must_use]
     pub fn new(options: ServiceOptions) -> Service<R> {
         Service {
-            options,
             compressor: Compressor::new(options.compression),
+            admission: Admission::new(&options.admission),
             table: RequestTable::new(),
             forwarder: Forwarder::new(options.nonce, options.election_timeout),
             watching: Watching::default(),
@@ -130,6 +134,7 @@ impl<R: Requester> Service<R> {
             pinned_views: Vec::new(),
             view: None,
             responses: Vec::new(),
+            options,
         }
     }
 
@@ -148,7 +153,7 @@ impl<R: Requester> Service<R> {
                 None
             }
         });
-        local.chain(self.forwarder.requesters())
+        local.chain(self.forwarder.requesters()).chain(self.admission.requesters())
     }
 
     /// Whether the service holds no request, not even one that has timed out.
@@ -165,7 +170,7 @@ impl<R: Requester> Service<R> {
 
     /// The memory that the requests in flight are assumed to use.
     pub(super) fn bytes(&self) -> u64 {
-        self.table.bytes() + self.forwarder.bytes()
+        self.table.bytes() + self.forwarder.bytes() + self.admission.bytes()
     }
 
     /// The current view of `store`.

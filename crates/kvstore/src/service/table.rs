@@ -7,6 +7,7 @@ use raft::node::Member;
 use slab::Slab;
 
 use super::forward::message::Attempt;
+use super::prefix_reservations::PrefixReservations;
 use super::request::{Request, Requester};
 
 /// The memory that requests in flight may use. Further requests are rejected.
@@ -35,6 +36,8 @@ pub(super) struct Pending<R> {
     pub(super) arrived: Duration,
     /// The memory that it is assumed to use.
     pub(super) bytes: u64,
+    /// It is a write that counts toward the window of this server's admission control.
+    pub(super) is_admitted: bool,
     /// The part of the storage quota that it holds while it is with the replica.
     pub(super) reserved: u64,
 }
@@ -49,17 +52,25 @@ impl<R: Requester> Pending<R> {
     }
 }
 
-/// Invariant: `bytes` and `reserved` are the sums over `entries`.
+/// Invariant: `bytes`, `write_bytes` and `reserved` are the sums over `entries`.
 #[derive(Debug)]
 pub(super) struct RequestTable<R> {
     entries: Slab<Pending<R>>,
     bytes: u64,
+    write_bytes: u64,
     reserved: u64,
+    pub(super) prefixes: PrefixReservations,
 }
 
 impl<R> RequestTable<R> {
     pub(super) fn new() -> RequestTable<R> {
-        RequestTable { entries: Slab::new(), bytes: 0, reserved: 0 }
+        RequestTable {
+            entries: Slab::new(),
+            bytes: 0,
+            write_bytes: 0,
+            reserved: 0,
+            prefixes: PrefixReservations::default(),
+        }
     }
 
     pub(super) fn bytes(&self) -> u64 {
@@ -69,6 +80,7 @@ impl<R> RequestTable<R> {
     #[inline(always)]
     pub(super) fn insert(&mut self, pending: Pending<R>) -> usize {
         self.bytes += pending.bytes;
+        self.write_bytes += if pending.is_admitted { pending.bytes } else { 0 };
         self.reserved += pending.reserved;
         self.entries.insert(pending)
     }
@@ -77,8 +89,15 @@ impl<R> RequestTable<R> {
     pub(super) fn remove(&mut self, key: usize) -> Option<Pending<R>> {
         let pending = self.entries.try_remove(key)?;
         self.bytes -= pending.bytes;
+        self.write_bytes -= if pending.is_admitted { pending.bytes } else { 0 };
         self.reserved -= pending.reserved;
+        self.prefixes.release(key);
         Some(pending)
+    }
+
+    /// The size of the admitted writes.
+    pub(super) fn write_bytes(&self) -> u64 {
+        self.write_bytes
     }
 
     pub(super) fn reserved_bytes(&self) -> u64 {

@@ -19,8 +19,10 @@ use crate::machine::observed::Machine;
 use crate::store::{View, WriteError, WriteOutcome, WriteResult};
 
 impl<R: Requester> Service<R> {
-    /// Call this before each turn of the replica. It sends the forwarded requests that are due.
+    /// Call this before each turn of the replica. It admits queued writes, and sends the forwarded
+    /// requests that are due.
     pub fn before_turn(&mut self, host: &mut impl Host, now: Duration) {
+        self.admit_queued(host, now);
         if self.forwarder.bytes() > 0 {
             self.send_forwarded(host, now);
         }
@@ -48,6 +50,7 @@ impl<R: Requester> Service<R> {
         self.pinned_views = observations.pinned_views;
         if has_changed {
             self.dispatch_waiting(host, now);
+            self.scan_queued(host, now);
         }
         self.maintain_client_urls(host, now);
         self.alarm.after_turn(host, now);

@@ -5,10 +5,12 @@ use std::sync::{OnceLock, Weak};
 use super::request::Proposal;
 use crate::store::auth::Caller;
 use crate::store::damage::Cached;
+use crate::store::prefix_quota::PrefixGrowth;
 use crate::store::{LoadError, Store};
 
-/// Where a check leaves its result. The service drops it when the request has ended.
-pub(super) type CheckResult = OnceLock<Result<(), LoadError>>;
+/// Where a check leaves its result, with what a large transaction adds to the prefixes that have a
+/// quota. The service drops it when the request has ended.
+pub(super) type CheckResult = OnceLock<Result<Option<PrefixGrowth>, LoadError>>;
 
 /// The loading of one command's values. It may wait for the disk.
 #[derive(Debug)]
@@ -24,8 +26,10 @@ impl ValueCheck {
     /// Does the work. The service takes the result in the next turn.
     pub fn run(self) {
         let is_wanted = || self.result.strong_count() > 0;
-        let loaded = self.proposal.decode().map_or(Ok(()), |command| {
-            self.store.load_compared(&self.caller, &command.mutation, self.cached, is_wanted)
+        let loaded = self.proposal.decode().map_or(Ok(None), |command| {
+            self.store.load_compared(&self.caller, &command.mutation, self.cached, is_wanted)?;
+            let has_quotas = self.proposal.is_large && !self.store.quotas().is_empty();
+            Ok(has_quotas.then(|| self.store.prefix_growth(&command.mutation)).flatten())
         });
         self.result.upgrade().inspect(|result| _ = result.set(loaded));
     }

@@ -130,6 +130,7 @@ impl<R: Requester> Service<R> {
             self.drop_cancelled_revision_waits();
             self.expire_overdue(host, now);
             self.expire_forwarded(host, now);
+            self.scan_queued(host, now);
         }
     }
 
@@ -153,13 +154,15 @@ impl<R: Requester> Service<R> {
     #[must_use]
     pub fn next_deadline(&self) -> Option<Duration> {
         let waits = [self.waiting_for_leader.first(), self.revision_deadlines.first()];
-        let scan = (self.forwarder.bytes() > 0).then_some(self.next_deadline_scan);
+        let needs_scan = self.forwarder.bytes() + self.admission.bytes() > 0;
+        let scan = needs_scan.then_some(self.next_deadline_scan);
         waits.into_iter().flatten().map(|(at, _)| *at).chain(scan).min()
     }
 
     /// Rejects new requests from now on, and ends those that only wait.
     pub fn begin_stop(&mut self, host: &mut impl Host, now: Duration) {
         self.is_stopping = true;
+        self.scan_queued(host, now);
         self.stop_forwarding(host);
         self.dispatch_waiting(host, now);
         self.dispatch_queued_writes(host, now);

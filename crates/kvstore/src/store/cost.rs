@@ -51,6 +51,10 @@ impl Store {
                 let range = KeyRange::prefix(Bytes::copy_from_slice(prefix));
                 sum_work(keyspace.range(&range).map(|it| (it, Access::Metadata)), limit)
             }
+            Mutation::Quota(change) => {
+                let range = KeyRange::prefix(change.prefix().clone());
+                sum_work(keyspace.range(&range).map(|it| (it, Access::Metadata)), limit)
+            }
             Mutation::Txn(txn) => keyspace.txn_work(&txn.tree, limit),
             Mutation::Revoke(id) => keyspace.lease_work(*id, limit),
             Mutation::Expire(grant) => keyspace.lease_work(grant.id, limit),
@@ -224,7 +228,8 @@ impl Mutation<'_> {
             | Mutation::SetAttributes(_)
             | Mutation::Auth(_)
             | Mutation::RaiseAlarm(_)
-            | Mutation::ClearAlarm(_) => {}
+            | Mutation::ClearAlarm(_)
+            | Mutation::Quota(_) => {}
         }
     }
 }

@@ -216,6 +216,7 @@ impl Executor<'_> {
             }
             Mutation::RaiseAlarm(alarm) => self.alarms.raise(alarm),
             Mutation::ClearAlarm(alarm) => self.alarms.clear(alarm),
+            Mutation::Quota(ref change) => keyspace.change_quota(change),
         }
         Ok(WriteOutcome::Recorded)
     }

@@ -22,6 +22,7 @@ use super::lease::LeaseCheckpoint;
 use super::level::FeatureLevel;
 use super::member_attributes::{MemberAttributes, MemberKey, UrlList};
 use super::nested::NestedTxn;
+use super::prefix_quota::QuotaChange;
 use super::reply::Revision;
 use super::upload::{LargeTxn, UploadPart};
 
@@ -51,6 +52,8 @@ pub enum Extension {
     RaiseAlarm(Alarm),
     /// Deactivates an alarm.
     ClearAlarm(Alarm),
+    /// Changes the quota of a prefix.
+    Quota(QuotaChange),
 }
 
 impl Extension {
@@ -76,6 +79,7 @@ impl Extension {
             | Extension::LargeTxn(_)
             | Extension::RaiseAlarm(_)
             | Extension::ClearAlarm(_) => FeatureLevel::LARGE,
+            Extension::Quota(_) => FeatureLevel::PURGE,
         }
     }
 
@@ -85,6 +89,7 @@ impl Extension {
         match self {
             Extension::Txn(txn) => txn.validate(limits),
             Extension::Auth(change) => change.validate(),
+            Extension::Quota(change) => change.validate(),
             Extension::CheckpointLeases(_)
             | Extension::Compact(_)
             | Extension::SetClientUrls(..)
@@ -112,6 +117,7 @@ impl fmt::Display for Extension {
             Extension::CheckpointLeases(checkpoint) => checkpoint.fmt(formatter),
             Extension::Txn(txn) => txn.fmt(formatter),
             Extension::Auth(change) => change.fmt(formatter),
+            Extension::Quota(change) => change.fmt(formatter),
             Extension::UploadPart(part) => part.fmt(formatter),
             Extension::LargeTxn(txn) => txn.fmt(formatter),
             Extension::RaiseAlarm(alarm) => write!(formatter, "raise {alarm}"),

@@ -12,6 +12,7 @@ use super::digest::{Coverage, Digest};
 use super::execute::Failure;
 use super::history::{History, HistoryStart};
 use super::lease::{LeaseId, Leases};
+use super::prefix_quota::Quotas;
 use super::range::KeyRange;
 use super::record::Record;
 use super::reply::{EntryRef, KeyState, Refusal, Revision};
@@ -36,6 +37,7 @@ pub(super) struct Keyspace {
     /// `None` until the feature level is raised.
     history: Option<Arc<History>>,
     leases: Arc<Leases>,
+    pub(super) quotas: Quotas,
     pub(super) counts: ChangeCounts,
     /// `None` if all values are inline.
     pub(super) files: Option<Arc<ValueFiles>>,
@@ -246,7 +248,8 @@ impl Keyspace {
         let revision = self.next_revision();
         let history = self.history.as_mut().map(Arc::make_mut);
         let change = history.as_ref().map_or(0, |history| history.next_change());
-        self.live_bytes += (key.len() + value_len) as u64;
+        let bytes = (key.len() + value_len) as u64;
+        self.live_bytes += bytes;
         let mut new_record = |state| {
             let entry = EntryRef { key, value: &[], state, lease };
             let record = make(self.files.as_ref(), entry, change);
@@ -260,6 +263,7 @@ impl Keyspace {
             if replaced.lease() != lease {
                 Arc::make_mut(&mut self.leases).move_key(key, replaced.lease(), lease);
             }
+            self.quotas.on_change(key, replaced.live_bytes(), bytes);
             self.live_bytes -= replaced.live_bytes();
             self.stored_bytes -= replaced.stored_bytes();
             if let Some(history) = history {
@@ -269,6 +273,7 @@ impl Keyspace {
         }
         let state = KeyState { create_revision: revision, mod_revision: revision, version: 1 };
         let record = new_record(state);
+        self.quotas.on_change(key, 0, bytes);
         if let Some(history) = history {
             history.record_create(record.clone());
         }
@@ -283,6 +288,7 @@ impl Keyspace {
     pub(super) fn remove(&mut self, key: &[u8]) -> bool {
         let Some(removed) = self.records.remove(key) else { return false };
         self.counts.deletes += 1;
+        self.quotas.on_change(key, removed.live_bytes(), 0);
         self.live_bytes -= removed.live_bytes();
         self.stored_bytes -= removed.stored_bytes();
         if removed.lease().is_some() {

@@ -19,7 +19,8 @@ impl FeatureLevel {
     pub const ETCD: FeatureLevel = FeatureLevel(3);
     /// Long keys, large transactions and stores, alarms, and updates of a member's address.
     pub const LARGE: FeatureLevel = FeatureLevel(4);
-    /// Compactions of etcd's API that also drop the values which their own revision has replaced.
+    /// Compactions of etcd's API that also drop the values which their own revision has replaced,
+    /// and quotas of prefixes.
     pub const PURGE: FeatureLevel = FeatureLevel(5);
     /// The highest level that this program can apply.
     pub const SUPPORTED: FeatureLevel = FeatureLevel::PURGE;

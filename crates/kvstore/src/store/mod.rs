@@ -27,6 +27,8 @@ mod member_attributes;
 mod mutation;
 #[doc(hidden)]
 pub mod nested;
+#[doc(hidden)]
+pub mod prefix_quota;
 mod range;
 mod reply;
 pub mod txn;

@@ -8,6 +8,7 @@ use super::alarm::Alarm;
 use super::auth::{AuthChange, Envelope};
 use super::command::{Condition, EncodedBody, EncodedCommand, Operation, SessionTag, Undecodable};
 use super::nested::{self, Block, NestedTxn, SignedOperand, Step};
+use super::prefix_quota::QuotaChange;
 use super::txn::{Comparison, Operand, Transaction, TxnOperation};
 use super::upload::{LargeTxn, UploadPart};
 use super::{
@@ -71,6 +72,8 @@ pub enum Mutation<'a> {
     RaiseAlarm(Alarm),
     /// Deactivates an alarm.
     ClearAlarm(Alarm),
+    /// Changes the quota of a prefix.
+    Quota(Box<QuotaChange>),
 }
 
 /// The kinds of compactions.
@@ -179,7 +182,8 @@ impl Mutation<'_> {
             Mutation::UploadPart(_)
             | Mutation::Auth(_)
             | Mutation::RaiseAlarm(_)
-            | Mutation::ClearAlarm(_) => Class::Control,
+            | Mutation::ClearAlarm(_)
+            | Mutation::Quota(_) => Class::Control,
         }
     }
 
@@ -206,6 +210,8 @@ impl Mutation<'_> {
             Mutation::Auth(_) => true,
             // An alarm can refuse deletes, so it must be possible to clear it.
             Mutation::RaiseAlarm(_) | Mutation::ClearAlarm(_) => true,
+            // A quota stops the client that has filled the disk.
+            Mutation::Quota(_) => true,
         }
     }
 }
@@ -256,6 +262,7 @@ impl From<Extension> for Mutation<'_> {
             Extension::LargeTxn(txn) => Mutation::LargeTxn(Box::new(txn)),
             Extension::RaiseAlarm(alarm) => Mutation::RaiseAlarm(alarm),
             Extension::ClearAlarm(alarm) => Mutation::ClearAlarm(alarm),
+            Extension::Quota(change) => Mutation::Quota(Box::new(change)),
         }
     }
 }

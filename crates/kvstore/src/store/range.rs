@@ -54,9 +54,18 @@ impl Keys {
     }
 
     /// None of them is below this.
-    pub(super) fn lowest(&self) -> &[u8] {
+    pub(crate) fn lowest(&self) -> &[u8] {
         let (Keys::Key(lowest) | Keys::Prefix(lowest) | Keys::Range(lowest, _)) = self;
         lowest
+    }
+
+    /// The same keys, as a prefix if they are a range that equals one.
+    #[cfg(feature = "server")]
+    pub(crate) fn as_prefix_if_possible(&self) -> Keys {
+        match self {
+            Keys::Range(from, to) if *to == prefix_end(from) => Keys::Prefix(from.clone()),
+            other => other.clone(),
+        }
     }
 
     /// The length of the byte strings that name them.

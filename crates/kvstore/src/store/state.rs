@@ -6,6 +6,7 @@ use super::digest::{Coverage, Digest};
 use super::history::{History, HistorySize, HistoryStart};
 use super::keyspace::Keyspace;
 use super::member_attributes::MemberTable;
+use super::prefix_quota::Quotas;
 use super::session::Sessions;
 use super::upload::Uploads;
 use super::value::in_memory;
@@ -68,6 +69,12 @@ impl Store {
     /// The users and roles.
     #[doc(hidden)]
     pub fn auth(&self) -> &Auth {
+        &self.auth
+    }
+
+    /// The same. A change replaces the pointer while a clone of it exists.
+    #[cfg(feature = "server")]
+    pub(crate) fn shared_auth(&self) -> &Arc<Auth> {
         &self.auth
     }
 
@@ -229,6 +236,9 @@ impl Store {
             self.level = level;
             self.sessions.evict_with_actions();
         }
+        if self.level < FeatureLevel::PURGE {
+            self.keyspace.quotas = Quotas::default();
+        }
         if self.level < FeatureLevel::ETCD {
             self.auth = Arc::default();
             self.sessions.drop_owners();
@@ -311,6 +321,7 @@ impl Store {
         self.auth.digest(&mut digest);
         self.uploads.digest(&mut digest);
         self.alarms.digest(&mut digest);
+        self.keyspace.quotas.digest(&mut digest);
         Ok(digest.finish())
     }
 }

@@ -34,6 +34,11 @@ impl ValueFiles {
         self.pending_bytes() > self.pending_bytes_max.load(Relaxed)
     }
 
+    /// How many more bytes may become pending before commands wait.
+    pub(crate) fn pending_room(&self) -> u64 {
+        self.pending_bytes_max.load(Relaxed).saturating_sub(self.pending_bytes())
+    }
+
     /// If far more than the limit is pending, such as after an upgrade, commands do not wait for
     /// all of it. Each flush admits half of what it has written.
     pub(super) fn renew_pending_limit(&self) {

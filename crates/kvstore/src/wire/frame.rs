@@ -96,6 +96,10 @@ impl Kind {
     pub const USAGE: Kind = Kind(0x33);
     /// A request for committed log entries. It needs version 6.
     pub const FEED: Kind = Kind(0x34);
+    /// Requests what the clients of the cluster do.
+    pub const ACTIVITY: Kind = Kind(0x35);
+    /// Lists or changes the quotas of prefixes.
+    pub const QUOTA: Kind = Kind(0x36);
 
     /// Answer to `GET`.
     pub const VALUE: Kind = Kind(0x20);
@@ -131,6 +135,10 @@ impl Kind {
     pub const ERROR: Kind = Kind(0x2f);
     /// The response to `FEED`.
     pub const FEED_PAGE: Kind = Kind(0x60);
+    /// The response to `ACTIVITY`.
+    pub const ACTIVITY_REPORT: Kind = Kind(0x61);
+    /// The response to `QUOTA`.
+    pub const QUOTA_REPORT: Kind = Kind(0x62);
 
     /// The first of the numbers that belong to messages between servers.
     pub const PEER_FIRST: Kind = Kind(0x40);

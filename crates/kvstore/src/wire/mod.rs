@@ -15,6 +15,8 @@
 //! Everything is written down byte by byte in `docs/internals/WIRE_PROTOCOL.md`, whose examples a
 //! test reads.
 
+#[doc(hidden)]
+pub mod activity;
 pub mod admin;
 #[doc(hidden)]
 pub mod auth;
@@ -31,6 +33,8 @@ pub mod lease;
 #[cfg(feature = "service")]
 pub mod peer;
 pub mod query;
+#[doc(hidden)]
+pub mod quota;
 #[doc(hidden)]
 pub mod read_txn;
 #[cfg(feature = "service")]
@@ -83,3 +87,7 @@ pub const PROTOCOL_VERSION_AUTH: u16 = 5;
 pub const PROTOCOL_VERSION_LARGE: u16 = 6;
 /// The first version that has feature level 5.
 pub const PROTOCOL_VERSION_PURGE: u16 = 7;
+
+/// The first version in which a server reports what its clients do.
+#[doc(hidden)]
+pub const PROTOCOL_VERSION_ACTIVITY: u16 = 7;

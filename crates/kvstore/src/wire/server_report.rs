@@ -7,6 +7,7 @@ use bytes::BytesMut;
 use raft::node::{Configuration, Position};
 use serde::{Deserialize, Serialize};
 
+use super::activity::Activity;
 use super::frame::{self, FRAME_BYTES_MAX, Frame, FrameError, Kind};
 use super::peer::Recipient;
 use super::response::StatusReport;
@@ -33,6 +34,10 @@ pub enum ReportMessage {
     Request,
     /// The sender's report.
     Report(Arc<ServerReport>),
+    /// Requests what the receiver's clients do. It needs protocol version 7.
+    ActivityRequest,
+    /// What the sender's clients do.
+    Activity(Arc<Activity>),
 }
 
 /// A server's report on itself. It contains no keys or values, because the server that shows it may
@@ -80,8 +85,10 @@ pub fn encode(
 /// The body is not a valid message, or exceeds a limit.
 pub fn decode(frame: &Frame) -> Result<(Recipient, ReportMessage), DecodeError> {
     const WHAT: &str = "a server report";
-    codec::within("server report", &frame.body, BODY_BYTES_MAX)?;
     let (to, message) = codec::exact(WHAT, &frame.body)?;
+    if !matches!(message, ReportMessage::Activity(_)) {
+        codec::within("server report", &frame.body, BODY_BYTES_MAX)?;
+    }
     if let ReportMessage::Report(report) = &message
         && (report.status.members.len() > Configuration::MEMBERS_MAX as usize
             || report.status.warnings.len() > WARNINGS_MAX

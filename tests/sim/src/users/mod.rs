@@ -254,6 +254,7 @@ impl World {
         self.with_service(server, |service, host, now| {
             let request = Request {
                 caller: open.claim.caller.clone(),
+                connection: 7,
                 deadline: now + std::time::Duration::from_micros(2 * SECOND),
                 routing: open.routing,
                 operation: open.operation.clone(),

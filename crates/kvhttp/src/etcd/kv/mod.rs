@@ -52,12 +52,15 @@ pub(crate) fn routes(routes: &mut Routes) {
 async fn range(call: Call, range: RangeRequest) -> Result<KvReply, Status> {
     request::check_range(&range)?;
     let scope = request::keys(&range.key, &range.range_end).into();
-    let (view, header) = call.read(consistency(range.serializable), scope).await?;
+    let (view, header, mut in_flight) =
+        call.read_keys(consistency(range.serializable), scope).await?;
     let revision = u64::try_from(range.revision).ok().filter(|it| *it > 0).map(Revision);
     let read = evaluate(&call, Output::entry_count, move |work| {
         Output::range(header, &range, view.reading(revision)?, work)
     });
-    KvReply::load(&call, read.await?).await
+    let output = read.await?;
+    in_flight.add_bytes(output.0.entry_bytes());
+    KvReply::load(&call, output).await
 }
 
 async fn range_stream(
@@ -123,13 +126,16 @@ async fn txn(call: Call, DeepTxn(request): DeepTxn) -> Result<KvReply, Status> {
         return write_txn(&call, request, txn).await;
     }
     let scope = request::read_scope(&txn);
-    let (view, header) = call.read(consistency(request::is_serializable(&request)), scope).await?;
+    let (view, header, mut in_flight) =
+        call.read_keys(consistency(request::is_serializable(&request)), scope).await?;
     let read = evaluate(&call, Output::entry_count, move |work| {
         spend_on_items(&txn, work)?;
         let outcome = view.read_only_outcome(&txn, work)?;
         Output::txn(header, &request, view.nested_results(&txn, outcome, work)?, work)
     });
-    KvReply::load(&call, read.await?).await
+    let output = read.await?;
+    in_flight.add_bytes(output.0.entry_bytes());
+    KvReply::load(&call, output).await
 }
 
 async fn write_txn(call: &Call, request: TxnRequest, txn: NestedTxn) -> Result<KvReply, Status> {

@@ -176,6 +176,17 @@ impl Output {
         }
     }
 
+    /// The size of the entries that it holds.
+    pub(super) fn entry_bytes(&self) -> usize {
+        match self {
+            Output::Range { entries, .. }
+            | Output::Put { previous: entries, .. }
+            | Output::Delete { previous: entries, .. } => entries.protobuf_bytes,
+            Output::Txn { responses_bytes, .. } => *responses_bytes,
+            Output::StreamChunk(range) => range.entry_bytes(),
+        }
+    }
+
     /// The number of entries that it holds.
     pub(super) fn entry_count(&self) -> usize {
         match self {

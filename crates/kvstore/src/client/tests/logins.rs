@@ -110,3 +110,27 @@ async fn a_server_of_an_earlier_protocol_gets_no_password() {
     };
     assert!(format!("{error:?}").contains("does not support logins"), "{error:?}");
 }
+
+#[tokio::test]
+async fn a_follower_is_not_flooded_while_the_leader_checks_the_password() {
+    let (s1, s2) = (Fake::start("s1").await, Fake::start("s2").await);
+    let mut writes = 0;
+    let script = async {
+        let (mut follower, mut id, _) = accept_write(&s1).await;
+        loop {
+            writes += 1;
+            follower.answer(id, not_leader(Some(&s2))).await;
+            id = follower.write().await.0;
+        }
+    };
+    let leader = async {
+        let _login = accept_login(&s2).await;
+        tokio::time::sleep(Duration::from_millis(300)).await;
+    };
+    tokio::select! {
+        result = set_as_ana(&s1) => panic!("the write has ended: {result:?}"),
+        never = script => never,
+        () = leader => {}
+    }
+    assert!(writes < 100, "the follower got {writes} writes");
+}

@@ -31,7 +31,7 @@ impl Native {
             client.set_caller(Caller::INVALID);
         }
         let request = decode(frame)?;
-        let (handle, caller) = (self.handle.clone(), client.caller().clone());
+        let (handle, caller) = (client.handle(), client.caller().clone());
         let connection = Rc::downgrade(client);
         self.serve_in_task(client, frame, async move {
             let (response, caller) = serve(&handle, caller, request).await?;

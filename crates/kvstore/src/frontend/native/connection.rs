@@ -8,6 +8,8 @@ use std::rc::Rc;
 use tokio::time::{Duration, timeout};
 
 use super::decode::Query;
+use super::sender::{Arrival, Sender};
+use crate::frontend::handle::Handle;
 use crate::frontend::limits::Reservation;
 use crate::service::{Caller, Outage, ResponseBody};
 use crate::store::FeatureLevel;
@@ -40,7 +42,7 @@ pub(super) struct Deferred {
 #[derive(Debug)]
 pub(super) enum DeferredResponse {
     /// A read that was confirmed. It holds no view, and is evaluated on a later one.
-    Read(Query),
+    Read(Query, Arrival),
     /// The results of a transaction, or a page of leases.
     Body(ResponseBody),
 }
@@ -51,8 +53,8 @@ pub(super) struct ClientConnection {
     pub(super) socket: BufferedSocket,
     /// The feature level whose requests and responses its protocol version has.
     pub(super) level: FeatureLevel,
-    /// Its certificate, or its latest login.
-    caller: RefCell<Caller>,
+    /// Its caller is its certificate, or its latest login.
+    sender: RefCell<Rc<Sender>>,
     /// Requests that have no response yet.
     in_flight: Cell<u64>,
     /// Streamed responses in flight.
@@ -71,12 +73,12 @@ pub(super) struct ClientConnection {
 }
 
 impl ClientConnection {
-    pub(super) fn new(socket: BufferedSocket, level: FeatureLevel, caller: Caller) -> Rc<Self> {
+    pub(super) fn new(socket: BufferedSocket, level: FeatureLevel, sender: Sender) -> Rc<Self> {
         let (paused, is_to_flush) = (Cell::new(false), Cell::new(false));
         Rc::new(Self {
             socket,
             level,
-            caller: RefCell::new(caller),
+            sender: RefCell::new(Rc::new(sender)),
             in_flight: Cell::new(0),
             streams: Cell::new(0),
             reports: Cell::new(0),
@@ -89,11 +91,20 @@ impl ClientConnection {
     }
 
     pub(super) fn caller(&self) -> Ref<'_, Caller> {
-        self.caller.borrow()
+        Ref::map(self.sender.borrow(), |sender| &sender.caller)
+    }
+
+    pub(super) fn sender(&self) -> Rc<Sender> {
+        Rc::clone(&self.sender.borrow())
+    }
+
+    /// The handle with which a task makes this client's requests.
+    pub(super) fn handle(&self) -> Handle {
+        self.sender.borrow().handle.clone()
     }
 
     pub(super) fn set_caller(&self, caller: Caller) {
-        self.caller.replace(caller);
+        self.sender.replace(Rc::new(Sender { handle: self.handle(), caller }));
     }
 
     /// Whether the client has read enough of its responses to be given more.

@@ -40,10 +40,10 @@ const INLINE_KEY_BYTES_MAX: usize = 52;
 /// whole read buffer in memory for as long as the request waits.
 #[derive(Debug)]
 pub(super) enum Query {
-    /// The request is not a read of the store.
-    None,
-    /// The request is for a snapshot in this format.
-    Export(ExportFormat),
+    /// The request is this command.
+    Write(Bytes),
+    /// The request is neither that nor a read of the store. A snapshot may have another format.
+    Other(Box<Operation>, Option<ExportFormat>),
     ShortKey(ArrayVec<u8, INLINE_KEY_BYTES_MAX>),
     Key(Box<[u8]>),
     Scan(Option<PinnedRevision>, Box<Scan>),
@@ -78,12 +78,13 @@ pub(super) fn decode(
             return Err(ServiceError::not_applied(ErrorKind::Invalid, message));
         }
         let proposal = Proposal::new(commands.keep(&frame.body, command), limits)?;
+        let query = Query::Write(proposal.command().clone());
         let operation = Operation::Propose(proposal);
         if operation.level() > client_level {
             let message = "a command of version 2 needs version 4 of the protocol";
             return Err(ServiceError::not_applied(ErrorKind::Invalid, message));
         }
-        Ok(Decoded { operation, query: Query::None, route, timeout_ms })
+        Ok(Decoded { operation, query, route, timeout_ms })
     };
     // The command is copied anyway, so a write need not take a reference to its frame first.
     if frame.kind == Kind::WRITE {
@@ -96,7 +97,10 @@ pub(super) fn decode(
     }
     let request = Request::decode(frame).map_err(|error| undecodable(&error))?;
     let timeout_ms = request.timeout_ms();
-    let admin = |admin, route| (Operation::Admin(Box::new(admin)), Query::None, route);
+    let other = |operation: Operation, route| {
+        (operation.clone(), Query::Other(Box::new(operation), None), route)
+    };
+    let admin = |admin, route| other(Operation::Admin(Box::new(admin)), route);
     let inspect = |inspection| admin(Admin::Inspect(inspection), Route::Any);
     let (operation, query, route) = match request {
         Request::Get(get) => {
@@ -120,9 +124,7 @@ pub(super) fn decode(
             (operation, Query::History(query.subject), query.route)
         }
         Request::Watch(watch) => watch_query(watch)?,
-        Request::Lease(lease) => {
-            (Operation::Lease(Box::new(lease.subject)), Query::None, lease.route)
-        }
+        Request::Lease(lease) => other(Operation::Lease(Box::new(lease.subject)), lease.route),
         Request::Status(_) => inspect(Inspection::Status),
         Request::Features(_) => inspect(Inspection::Features),
         Request::Log(log) => inspect(Inspection::Log { from: log.from, limit: log.limit }),
@@ -165,7 +167,8 @@ fn export(frame: &Frame) -> Result<Decoded, ServiceError> {
     let ExportRequest(SnapshotRequest { timeout_ms, consistency, route }, format) =
         ExportRequest::decode_body(&frame.body).map_err(|error| undecodable(&error))?;
     let operation = Operation::Admin(Box::new(Admin::Snapshot(consistency)));
-    Ok(Decoded { operation, query: Query::Export(format), route, timeout_ms })
+    let query = Query::Other(Box::new(operation.clone()), Some(format));
+    Ok(Decoded { operation, query, route, timeout_ms })
 }
 
 fn feed(frame: &Frame) -> Result<Decoded, ServiceError> {
@@ -176,7 +179,8 @@ fn feed(frame: &Frame) -> Result<Decoded, ServiceError> {
 
 fn inspection(inspection: Inspection, timeout_ms: u32) -> Decoded {
     let operation = Operation::Admin(Box::new(Admin::Inspect(inspection)));
-    Decoded { operation, query: Query::None, route: Route::Any, timeout_ms }
+    let query = Query::Other(Box::new(operation.clone()), None);
+    Decoded { operation, query, route: Route::Any, timeout_ms }
 }
 
 fn read_txn(frame: &Frame) -> Result<Decoded, ServiceError> {
@@ -240,15 +244,12 @@ impl Query {
     pub(super) fn authorize(&self, caller: &Caller, view: &View) -> Result<(), AuthError> {
         let scanned;
         let need = match self {
-            Query::None | Query::Export(_) => Need::Root,
+            Query::Write(_) | Query::Other(..) => Need::Root,
             Query::ShortKey(key) => Need::ReadKey(key),
             Query::Key(key) => Need::ReadKey(key),
             // The cursor only narrows the selection.
             Query::Scan(_, scan) => {
-                scanned = [match scan.selection.clone() {
-                    Selection::Prefix(prefix) => Keys::Prefix(prefix),
-                    Selection::Range { from, to } => Keys::Range(from, to),
-                }];
+                scanned = [keys_of(scan)];
                 Need::Read(&scanned)
             }
             Query::History(subject) => match &**subject {
@@ -266,13 +267,20 @@ impl Query {
     #[inline]
     pub(super) fn bytes(&self) -> u64 {
         match self {
-            Query::None | Query::Export(_) | Query::ShortKey(_) => 0,
+            Query::Write(_) | Query::Other(..) | Query::ShortKey(_) => 0,
             Query::Key(key) => key.len() as u64,
             Query::Scan(_, scan) => (size_of::<Scan>() + scan.bytes()) as u64,
             Query::History(subject) => history_query_bytes(subject) as u64,
             Query::Txn(txn) => (encoded_bytes(txn) + list_bytes(txn)) as u64,
             Query::Watch(filter, ..) => watcher_bytes(filter),
         }
+    }
+}
+
+pub(super) fn keys_of(scan: &Scan) -> Keys {
+    match scan.selection.clone() {
+        Selection::Prefix(prefix) => Keys::Prefix(prefix),
+        Selection::Range { from, to } => Keys::Range(from, to),
     }
 }
 

@@ -36,7 +36,7 @@ pub(super) fn error_reply(error: &ServiceError) -> ErrorReply {
         }
         ErrorKind::Timeout => ErrorCode::Timeout,
         ErrorKind::ShuttingDown => ErrorCode::ShuttingDown,
-        ErrorKind::NoSpace => ErrorCode::NoSpace,
+        ErrorKind::NoSpace | ErrorKind::PrefixQuota => ErrorCode::NoSpace,
         ErrorKind::NotReady => ErrorCode::NotReady,
         ErrorKind::Unsupported => ErrorCode::UnknownKind,
         ErrorKind::Internal => ErrorCode::Internal,

@@ -13,12 +13,14 @@ mod errors;
 mod load;
 mod read_txn;
 mod reader;
+mod record;
+mod reports;
 mod respond;
 mod scan;
+mod sender;
 mod snapshot;
 mod state;
 mod task;
-mod usage;
 mod watch;
 
 pub(crate) use reader::NewClient;

@@ -2,6 +2,7 @@
 //! responses or has too many requests in flight.
 
 use std::io;
+use std::net::SocketAddr;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -10,6 +11,7 @@ use tokio::task::{spawn_local, yield_now};
 use tokio::time::{Instant, timeout_at};
 
 use super::connection::ClientConnection;
+use super::sender::Sender;
 use super::state::Native;
 use crate::frontend::limits::Permit;
 use crate::service::Caller;
@@ -36,6 +38,7 @@ pub(crate) struct NewClient<Socket> {
     pub(crate) level: FeatureLevel,
     /// The holder of its verified certificate, if it has presented one.
     pub(crate) caller: Caller,
+    pub(crate) address: SocketAddr,
     pub(crate) permit: Permit,
 }
 
@@ -44,16 +47,17 @@ impl<Socket> NewClient<Socket> {
         self,
         convert: impl FnOnce(Socket) -> io::Result<Other>,
     ) -> io::Result<NewClient<Other>> {
-        let NewClient { socket, input, level, caller, permit } = self;
-        Ok(NewClient { socket: convert(socket)?, input, level, caller, permit })
+        let NewClient { socket, input, level, caller, address, permit } = self;
+        Ok(NewClient { socket: convert(socket)?, input, level, caller, address, permit })
     }
 }
 
 impl Native {
     /// Serves a client until it disconnects or violates the protocol.
     pub(in crate::frontend) fn serve(self: &Rc<Self>, client: NewClient<BufferedSocket>) {
-        let NewClient { socket, input, level, caller, permit } = client;
-        let (native, client) = (Rc::clone(self), ClientConnection::new(socket, level, caller));
+        let NewClient { socket, input, level, caller, address, permit } = client;
+        let sender = Sender { handle: self.handle.for_client(Some(address)), caller };
+        let (native, client) = (Rc::clone(self), ClientConnection::new(socket, level, sender));
         let key = self.clients.add(&client);
         spawn_local(async move {
             // Whatever the error, the client is gone and cannot be told.

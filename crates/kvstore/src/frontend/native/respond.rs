@@ -7,14 +7,16 @@ use bytes::Bytes;
 
 use super::clients::Clients;
 use super::connection::{ClientConnection, Deferred, DeferredResponse};
-use super::decode::Query;
+use super::decode::{Query, keys_of};
 use super::errors::mismatch;
 use super::load::txn_answer;
+use super::sender::Arrival;
 use super::snapshot::Format;
 use super::state::{Native, Pending};
+use crate::activity::Subject;
 use crate::frontend::limits::Reservation;
 use crate::frontend::queue::ServiceResult;
-use crate::service::{Effect, ErrorKind, Report, ResponseBody, ServiceError, TxnResults};
+use crate::service::{Effect, ErrorKind, Report, Response, ResponseBody, ServiceError, TxnResults};
 use crate::store::txn::{ResultsPosition, TXN_LIST_MAX};
 use crate::store::{
     Applied, EntryRef, FeatureLevel, PageBudget, Revision, Unloaded, View, WriteResult,
@@ -32,7 +34,11 @@ impl Native {
     #[inline]
     pub(in crate::frontend) fn on_response(&self, key: usize, outcome: ServiceResult) {
         let Some(pending) = self.requests.borrow_mut().pending.try_remove(key) else { return };
-        let Pending { client, request_id: id, query, deadline, is_report, memory } = pending;
+        let Pending { client, request_id: id, query, arrival, deadline, is_report, memory } =
+            pending;
+        if !matches!(outcome, Ok(Response { body: ResponseBody::View(_), .. })) {
+            self.record_result(&arrival, &query, &outcome);
+        }
         let Some(client) = &client.upgrade() else { return };
         if is_report {
             client.end_report();
@@ -49,9 +55,9 @@ impl Native {
         };
         let response = match body {
             ResponseBody::View(view) if self.can_evaluate(client, &query) => {
-                return self.evaluate(client, id, query, &view, memory);
+                return self.evaluate(client, id, (query, arrival), &view, memory);
             }
-            ResponseBody::View(_) => DeferredResponse::Read(query),
+            ResponseBody::View(_) => DeferredResponse::Read(query, arrival),
             ResponseBody::Written(_, result) => return self.send_result(client, id, result),
             // A client that does not read must not pin a shared buffer.
             ResponseBody::Txn(index, mut txn) if !client.has_room() => {
@@ -59,7 +65,7 @@ impl Native {
                 DeferredResponse::Body(ResponseBody::Txn(index, txn))
             }
             body @ ResponseBody::Lease(_) if !client.has_room() => DeferredResponse::Body(body),
-            ResponseBody::Snapshot(state) if let Query::Export(format) = query => {
+            ResponseBody::Snapshot(state) if let Query::Other(_, Some(format)) = query => {
                 return self.send_snapshot(client, id, *state, Format::Export(format));
             }
             other => return self.send_other(client, id, other),
@@ -92,15 +98,16 @@ impl Native {
             let Some(Deferred { request_id: id, response, memory, .. }) = deferred else { break };
             match (response, &view) {
                 (DeferredResponse::Body(body), _) => self.send_other(client, id, body),
-                (DeferredResponse::Read(query), Ok(view)) => {
-                    self.evaluate(client, id, query, view, memory);
+                (DeferredResponse::Read(query, arrival), Ok(view)) => {
+                    self.evaluate(client, id, (query, arrival), view, memory);
                 }
-                (DeferredResponse::Read(_), Err(error)) => self.clients.fail(client, id, error),
+                (DeferredResponse::Read(..), Err(error)) => self.clients.fail(client, id, error),
             }
             if !self.has_history_time() {
                 break;
             }
         }
+        self.batch_time_us.set(None);
         self.clients.flush();
     }
 
@@ -123,18 +130,32 @@ impl Native {
         &self,
         client: &Rc<ClientConnection>,
         id: u64,
-        query: Query,
+        (query, arrival): (Query, Arrival),
         view: &View,
         memory: Reservation,
     ) {
         let allowed = query.authorize(&client.caller(), view);
         if let Err(error) = allowed {
+            self.record_failure(&arrival, &query, &error.into());
             return self.clients.fail(client, id, &error.into());
         }
+        let key = match &query {
+            Query::ShortKey(key) => Some(key.as_slice()),
+            Query::Key(key) => Some(&**key),
+            _ => None,
+        };
+        if let Some(key) = key {
+            let bytes = self.send_value(client, id, key, view);
+            return self.record_read(&arrival, &query, bytes);
+        }
+        if !matches!(query, Query::Scan(..)) {
+            self.record_read(&arrival, &query, 0);
+        }
         match query {
-            Query::ShortKey(key) => self.send_value(client, id, &key, view),
-            Query::Key(key) => self.send_value(client, id, &key, view),
-            Query::Scan(at, scan) => self.begin_scan(client, id, (at, *scan), view.clone()),
+            Query::Scan(at, scan) => {
+                let in_flight = arrival.in_flight(Subject::read("list", [keys_of(&scan)]));
+                self.begin_scan(client, (id, in_flight), (at, *scan), view.clone());
+            }
             Query::History(subject) => {
                 self.timed(|| self.send_history(client, id, *subject, view.clone()));
             }
@@ -142,7 +163,9 @@ impl Native {
             Query::Watch(filter, from, wait) => {
                 self.begin_watch(client, id, (*filter, from, wait), view, memory);
             }
-            Query::None | Query::Export(_) => self.clients.fail(client, id, &mismatch()),
+            Query::Write(_) | Query::Other(..) | Query::ShortKey(_) | Query::Key(_) => {
+                self.clients.fail(client, id, &mismatch());
+            }
         }
     }
 
@@ -152,14 +175,18 @@ impl Native {
         self.history_time.set(self.history_time.get() + begun.elapsed());
     }
 
+    /// Returns the size of the key and its value.
     #[inline]
-    fn send_value(&self, client: &Rc<ClientConnection>, id: u64, key: &[u8], view: &View) {
+    fn send_value(&self, client: &Rc<ClientConnection>, id: u64, key: &[u8], view: &View) -> usize {
         let revision = view.revision();
         let Some(record) = view.record(key) else {
-            return self.clients.send_entry(client, id, revision, None);
+            self.clients.send_entry(client, id, revision, None);
+            return 0;
         };
         if let Some(cached) = record.cached() {
-            return self.clients.send_entry(client, id, revision, Some(cached.entry()));
+            let entry = cached.entry();
+            self.clients.send_entry(client, id, revision, Some(entry));
+            return key.len() + entry.value.len();
         }
         let unloaded = (Unloaded::records(vec![record.clone()]), 0);
         self.load_and_respond(
@@ -170,6 +197,7 @@ impl Native {
                 clients.send_entry(client, id, revision, it.entries().next());
             },
         );
+        key.len() + record.value_len()
     }
 
     #[inline]
@@ -197,7 +225,10 @@ impl Native {
         let budget = PageBudget::default();
         let answer = match query {
             QuerySubject::Key { key, revision } => match view.at(revision) {
-                Ok(view) => return self.send_value(client, id, &key, &view),
+                Ok(view) => {
+                    self.send_value(client, id, &key, &view);
+                    return;
+                }
                 Err(rejection) => Err(rejection),
             },
             QuerySubject::Changes { keys, from, through } => {
@@ -250,7 +281,7 @@ impl Native {
                 Report::Log(entries) => return clients.respond(client, id, &entries),
                 Report::Feed(page) => return clients.respond(client, id, &page),
                 // No frame requests them.
-                Report::Metrics(_) | Report::Overview(_) => return,
+                Report::Metrics(_) | Report::Overview(_) | Report::Activity { .. } => return,
             },
             ResponseBody::Snapshot(snapshot) => {
                 return self.send_snapshot(client, id, *snapshot, Format::Kvctl(client.level));

@@ -9,6 +9,7 @@ use tokio::task::{spawn_local, yield_now};
 use super::connection::ClientConnection;
 use super::errors::error_reply;
 use super::state::Native;
+use crate::activity::InFlight;
 use crate::frontend::handle::Handle;
 use crate::frontend::views::release;
 use crate::service::{ErrorKind, ServiceError};
@@ -31,12 +32,15 @@ impl Native {
     pub(super) fn begin_scan(
         &self,
         client: &Rc<ClientConnection>,
-        request_id: u64,
+        (request_id, mut in_flight): (u64, InFlight),
         (at, scan): (Option<PinnedRevision>, Scan),
         view: View,
     ) {
-        let fail = |kind, message| {
-            self.clients.fail(client, request_id, &ServiceError::not_applied(kind, message));
+        in_flight.set_outcome(None);
+        let mut fail = |kind, message| {
+            let error = ServiceError::not_applied(kind, message);
+            in_flight.set_outcome(Some(&error));
+            self.clients.fail(client, request_id, &error);
         };
         let clusters = at.and_then(|at| at.cluster).zip(self.handle.cluster_id());
         if clusters.is_some_and(|(tag, id)| !id.starts_with(&tag)) {
@@ -58,9 +62,21 @@ impl Native {
         }
         let client = Rc::clone(client);
         if scan.content == Content::CountOnly {
-            spawn_local(count_keys(self.handle.clone(), client, request_id, scan, view));
+            spawn_local(count_keys(
+                self.handle.clone(),
+                client,
+                (request_id, in_flight),
+                scan,
+                view,
+            ));
         } else {
-            spawn_local(stream_scan(self.handle.clone(), client, request_id, scan, view));
+            spawn_local(stream_scan(
+                self.handle.clone(),
+                client,
+                (request_id, in_flight),
+                scan,
+                view,
+            ));
         }
     }
 }
@@ -119,12 +135,14 @@ fn select<'a>(view: &'a View, range: &KeyRange, scan: &Scan, limit: Option<u64>)
 async fn stream_scan(
     handle: Handle,
     client: Rc<ClientConnection>,
-    request_id: u64,
+    (request_id, mut in_flight): (u64, InFlight),
     scan: Scan,
     mut view: View,
 ) {
     let began = handle.now();
-    if let Err(error) = send_chunks(&handle, &client, (request_id, &scan), &mut view).await {
+    let sent = send_chunks(&handle, &client, (request_id, &scan), &mut view, &mut in_flight).await;
+    if let Err(error) = sent {
+        in_flight.set_outcome(Some(&error));
         let reply = error_reply(&error);
         match client.socket.append(|out| frame::encode(out, request_id, &reply, FRAME_BYTES_MAX)) {
             Ok(()) => client.socket.flush(),
@@ -140,6 +158,7 @@ async fn send_chunks(
     client: &ClientConnection,
     (request_id, scan): (u64, &Scan),
     view: &mut View,
+    in_flight: &mut InFlight,
 ) -> Result<(), ServiceError> {
     let (mut range, mut left) = (scan.range(), scan.limit);
     let mut renew_at = handle.now() + VIEW_AGE_MAX;
@@ -167,6 +186,7 @@ async fn send_chunks(
                 loaded.entries().collect()
             }
         };
+        in_flight.add_bytes(entries.iter().map(|it| it.key.len() + it.value.len()).sum());
         let entries = entries.into_iter();
         let head = (view.revision(), end, client.level);
         match client.socket.append(|out| encode_scan_entries(out, request_id, head, entries)) {
@@ -187,7 +207,7 @@ async fn send_chunks(
 async fn count_keys(
     handle: Handle,
     client: Rc<ClientConnection>,
-    request_id: u64,
+    (request_id, _in_flight): (u64, InFlight),
     scan: Scan,
     view: View,
 ) {

@@ -10,12 +10,14 @@ use tokio::sync::Mutex;
 use super::clients::Clients;
 use super::connection::ClientConnection;
 use super::decode::{Decoded, Query, decode};
+use super::sender::Arrival;
+use crate::activity::timestamp;
 use crate::frontend::handle::Handle;
 use crate::frontend::limits::{MemoryBudget, Permits, Reservation};
 use crate::frontend::queue::{Recipient, ReplyTo, Submission};
 use crate::frontend::watch::hub::WatchHub;
 use crate::service::{Admin, Operation, Request, Routing, ServiceError, TIMEOUT_MAX};
-use crate::store::PageBudget;
+use crate::store::{FeatureLevel, PageBudget};
 use crate::transport::command_buffer::CommandBuffer;
 use crate::wire::frame::{Frame, Kind};
 use crate::wire::handshake::level_of_version;
@@ -40,6 +42,7 @@ pub(super) struct Pending {
     pub(super) client: Weak<ClientConnection>,
     pub(super) request_id: u64,
     pub(super) query: Query,
+    pub(super) arrival: Arrival,
     pub(super) deadline: Duration,
     /// The service builds its response whether or not the client reads, and it may be large.
     pub(super) is_report: bool,
@@ -63,6 +66,8 @@ pub(in crate::frontend) struct Native {
     pub(super) snapshot_downloads: Permits,
     /// The time that reads of the history have taken in the current batch.
     pub(super) history_time: Cell<Duration>,
+    /// The timestamp of the current batch, once a request has needed it.
+    pub(super) batch_time_us: Cell<Option<u32>>,
     /// Held while a transaction is evaluated on a helper thread, so that a worker uses only one.
     pub(super) slow_txn_slot: Rc<Mutex<()>>,
     pub(super) heartbeat: Duration,
@@ -77,7 +82,7 @@ impl Native {
         snapshot_downloads: Permits,
         heartbeat: Duration,
     ) -> Native {
-        let (clients, requests, history_time, slow_txn_slot) = Default::default();
+        let (clients, requests, history_time, batch_time_us, slow_txn_slot) = Default::default();
         Native {
             clients,
             handle,
@@ -85,6 +90,7 @@ impl Native {
             requests,
             snapshot_downloads,
             history_time,
+            batch_time_us,
             slow_txn_slot,
             heartbeat,
             budget,
@@ -102,6 +108,10 @@ impl Native {
             Kind::USAGE if client.level >= level_of_version(PROTOCOL_VERSION_LARGE) => {
                 self.begin_usage(client, frame)
             }
+            Kind::ACTIVITY if client.level >= FeatureLevel::PURGE => {
+                self.begin_activity(client, frame)
+            }
+            Kind::QUOTA if client.level >= FeatureLevel::PURGE => self.begin_quota(client, frame),
             _ => self.admit(client, frame, now),
         };
         if let Err(error) = admitted {
@@ -137,12 +147,21 @@ impl Native {
             Route::Any => Routing::Redirect { returns_during: client.known_outage(now) },
             Route::LeaderOnly => Routing::LeaderOnly,
         };
-        let caller = client.caller().clone();
+        let arrival = Arrival { sender: client.sender(), time_us: timestamp(now) };
+        let (caller, connection) =
+            (arrival.sender.caller.clone(), arrival.sender.handle.client().number());
         let (client, request_id) = (Rc::downgrade(client), frame.request_id);
-        let key =
-            pending.insert(Pending { client, request_id, query, deadline, is_report, memory });
+        let key = pending.insert(Pending {
+            client,
+            request_id,
+            query,
+            arrival,
+            deadline,
+            is_report,
+            memory,
+        });
         let reply_to = ReplyTo::new(self.handle.worker(), Recipient::Native(key), &operation, now);
-        batch.push((reply_to, Request { caller, deadline, routing, operation }));
+        batch.push((reply_to, Request { caller, connection, deadline, routing, operation }));
         Ok(())
     }
 
@@ -158,6 +177,7 @@ impl Native {
     /// Writes the responses of a batch.
     pub(in crate::frontend) fn end_batch(&self) {
         self.history_time.set(Duration::ZERO);
+        self.batch_time_us.set(None);
         self.clients.flush();
     }
 }

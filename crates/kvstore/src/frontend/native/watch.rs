@@ -9,6 +9,7 @@ use bytes::{BufMut, BytesMut};
 use super::clients::Clients;
 use super::connection::ClientConnection;
 use super::state::Native;
+use crate::activity::WatchHolder;
 use crate::frontend::limits::Reservation;
 use crate::frontend::watch::poll::{PageRequest, Readiness, SharedPage, Subscriber};
 use crate::service::ServiceError;
@@ -22,6 +23,7 @@ struct NativeSubscriber {
     clients: Rc<Clients>,
     client: Weak<ClientConnection>,
     request_id: u64,
+    _holder: WatchHolder,
 }
 
 impl Native {
@@ -40,10 +42,15 @@ impl Native {
             return self.clients.respond(client, request_id, &page);
         };
         let (caller, authorized_at) = (client.caller().clone(), view.applied());
+        let _holder = client.sender().handle.client().hold_watches(&caller, 1);
         let until = Instant::now() + wait;
         let request = PageRequest { caller, authorized_at, filter, from, revision_min, until };
         let (clients, client) = (Rc::clone(&self.clients), Rc::downgrade(client));
-        self.hub.add(request, Box::new(NativeSubscriber { clients, client, request_id }), memory);
+        self.hub.add(
+            request,
+            Box::new(NativeSubscriber { clients, client, request_id, _holder }),
+            memory,
+        );
     }
 }
 

@@ -13,7 +13,7 @@ use crate::store::{Keys, View};
 /// The caller of a stream, and how far its watches have been checked.
 #[derive(Debug)]
 pub(super) struct Access {
-    caller: Caller,
+    pub(super) caller: Caller,
     /// The auth revision of the latest check. It changes whenever a user loses a permission.
     revision: Option<u64>,
     /// The first watch that this check has not reached.

@@ -8,11 +8,11 @@ use slab::Slab;
 use tokio::sync::Notify;
 
 use super::message::Command;
-use super::page::{EventFormat, PageMemory, PageReader};
+use super::page::{PageMemory, PageReader};
 use super::stream_state::{Stream, Turn};
 use super::watch_index::{Owner, WatchIndex};
 use crate::metrics::WatchMetrics;
-use crate::service::{Caller, ErrorKind, ServiceError};
+use crate::service::{ErrorKind, ServiceError};
 use crate::store::auth::Auth;
 use crate::store::watch::WatchFilter;
 use crate::store::{Revision, View, WatchReader};
@@ -112,8 +112,8 @@ impl SharedRegistry {
 }
 
 impl Registry {
-    pub(super) fn open(&mut self, caller: Caller, format: &'static EventFormat) -> usize {
-        self.streams.insert(Stream::new(caller, format))
+    pub(super) fn open(&mut self, stream: Stream) -> usize {
+        self.streams.insert(stream)
     }
 
     pub(super) fn stream(&mut self, key: usize) -> Option<&mut Stream> {

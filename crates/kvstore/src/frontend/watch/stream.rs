@@ -10,6 +10,7 @@ use std::task::{Context, Poll};
 pub use super::message::{Command, Events, Notice, Part, Refused, WatchId, WatchOptions};
 pub use super::page::{EventFormat, Page};
 use super::registry::SharedRegistry;
+use super::stream_state::Stream;
 use crate::frontend::handle::Handle;
 use crate::service::{Caller, ServiceError};
 
@@ -26,7 +27,8 @@ impl WatchStream {
     #[must_use]
     pub fn open(handle: &Handle, caller: Caller, format: &'static EventFormat) -> WatchStream {
         let registry = Arc::clone(handle.watches());
-        let key = registry.update(|registry| registry.open(caller, format));
+        let key =
+            registry.update(|registry| registry.open(Stream::new(handle.client(), caller, format)));
         WatchStream { registry, key }
     }
 

@@ -10,8 +10,10 @@ use super::message::{Command, Notice, Refused, WatchId, WatchOptions};
 use super::page::{EventFormat, PageError, PageReader};
 use super::stream_watch::{Phase, Watch, watch_bytes};
 use super::watch_index::{Owner, WatchIndex};
+use crate::activity::{Client, InFlight, Subject, WatchHolder};
 use crate::metrics::WatchMetrics;
 use crate::service::{Caller, ErrorKind, ServiceError};
+use crate::store::auth::{AuthError, Privilege};
 use crate::store::{Revision, View};
 
 /// No page is read for a stream whose outbox has reached this size.
@@ -27,6 +29,8 @@ const NOTICES_MAX: usize = 1024;
 #[derive(Debug)]
 pub(super) struct Stream {
     access: Access,
+    client: Client,
+    holder: WatchHolder,
     format: &'static EventFormat,
     watches: BTreeMap<WatchId, Watch>,
     watches_bytes: u64,
@@ -60,8 +64,10 @@ pub(super) struct Turn<'a, 'v> {
 }
 
 impl Stream {
-    pub(super) fn new(caller: Caller, format: &'static EventFormat) -> Stream {
+    pub(super) fn new(client: &Client, caller: Caller, format: &'static EventFormat) -> Stream {
         Stream {
+            client: client.clone(),
+            holder: client.hold_watches(&caller, 0),
             access: Access::new(caller),
             format,
             watches: BTreeMap::new(),
@@ -136,7 +142,6 @@ impl Stream {
 
     pub(super) fn measure(&self, total: &mut WatchMetrics) {
         total.streams += 1;
-        total.watches += self.watches.len() as u64;
         total.slow_watches += self.runnable.len().min(self.watches.len()) as u64;
         total.pending_events += self.outbox.iter().map(Notice::event_count).sum::<u64>();
     }
@@ -153,6 +158,7 @@ impl Stream {
     pub(super) fn end(&mut self, error: ServiceError) {
         (self.outbox, self.outbox_bytes) = (VecDeque::new(), 0);
         (self.runnable, self.commands) = (VecDeque::new(), VecDeque::new());
+        self.holder.set_count(0);
         self.access.is_due = false;
         self.error = Some(error);
         self.waker.take().into_iter().for_each(Waker::wake);
@@ -233,7 +239,12 @@ impl Stream {
         let revision = view.revision();
         match command {
             Command::Create(options) => {
-                if let Err(reason) = self.create(turn.key, options, view, turn.index) {
+                let subject = Subject::read("watch", [options.filter.keys.clone()]);
+                let mut in_flight = InFlight::of(&self.client, &self.access.caller, subject);
+                let created = self.create(turn.key, options, view, turn.index);
+                in_flight.set_outcome(created.as_ref().err().map(error_of).as_ref());
+                self.holder.set_count(self.watches.len());
+                if let Err(reason) = created {
                     self.push(Notice::Refused(reason, revision));
                 }
             }
@@ -245,6 +256,7 @@ impl Stream {
                 if let Some(watch) = self.watches.remove(&id) {
                     self.watches_bytes -= watch_bytes(&watch.options.filter);
                     turn.index.remove(watch.slot, &watch.options.filter);
+                    self.holder.set_count(self.watches.len());
                     self.push(Notice::Canceled(id, revision));
                 }
             }
@@ -314,4 +326,14 @@ impl Stream {
         self.outbox_bytes += notice.bytes();
         self.outbox.push_back(notice);
     }
+}
+
+/// Describes a watch that was not created.
+fn error_of(reason: &Refused) -> ServiceError {
+    let text = match reason {
+        Refused::Denied => return AuthError::PermissionDenied(Privilege::Read).into(),
+        Refused::TooManyWatches => "there are too many watches",
+        _ => "the watch is invalid",
+    };
+    ServiceError::not_applied(ErrorKind::Invalid, text)
 }

@@ -5,8 +5,9 @@ use std::time::{Duration, Instant};
 use tokio::sync::oneshot;
 
 use super::poll::{PageRequest, Readiness, SharedPage, Subscriber, Subscription, WAIT_MAX};
-use crate::frontend::handle::Handle;
-use crate::service::{Caller, ServiceError};
+use crate::activity::{InFlight, Subject, WatchHolder};
+use crate::frontend::handle::{Handle, into_view};
+use crate::service::{Caller, Operation, ServiceError};
 use crate::store::command::CommandLimits;
 use crate::store::watch::{WatchFilter, WatchPage};
 use crate::store::{FeatureLevel, HistoryPosition, Rejection, Revision};
@@ -28,6 +29,7 @@ pub struct Watcher {
     position: HistoryPosition,
     /// The last page was empty, which may mean that this server no longer hears from a leader.
     must_confirm: bool,
+    _holder: WatchHolder,
 }
 
 impl Watcher {
@@ -42,9 +44,14 @@ impl Watcher {
         from: Option<Revision>,
     ) -> Result<Watcher, ServiceError> {
         filter.keys.validate(&CommandLimits::default())?;
-        let (current, authorized_at) = confirm(handle, &caller, &filter).await?;
+        let subject = Subject::read("watch", [filter.keys.clone()]);
+        let mut in_flight = InFlight::of(handle.client(), &caller, subject);
+        let confirmed = confirm(handle, &caller, &filter).await;
+        in_flight.set_outcome(confirmed.as_ref().err());
+        let (current, authorized_at) = confirmed?;
         let position = HistoryPosition::start_of(from.unwrap_or(Revision(current.0 + 1)));
         Ok(Watcher {
+            _holder: handle.client().hold_watches(&caller, 1),
             handle: handle.clone(),
             caller,
             authorized_at,
@@ -97,9 +104,10 @@ async fn confirm(
     caller: &Caller,
     filter: &WatchFilter,
 ) -> Result<(Revision, u64), ServiceError> {
-    let needs = (Consistency::Linearizable, FeatureLevel::HISTORY);
-    let scope = filter.keys.clone().into();
-    let view = handle.read(caller.clone(), needs, scope, CONFIRM_TIMEOUT).await?;
+    let (consistency, level) = (Consistency::Linearizable, FeatureLevel::HISTORY);
+    let read = Operation::Read { consistency, level, scope: filter.keys.clone().into() };
+    let time = (handle.now(), CONFIRM_TIMEOUT);
+    let view = into_view(handle.call_unrecorded(caller.clone(), read, time).await?)?;
     Ok((view.revision(), view.applied()))
 }
 

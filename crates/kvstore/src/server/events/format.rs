@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use crate::clock::{self, utc_time};
-use crate::event::field::{Field, milliseconds};
+use crate::clock;
+use crate::event::field::Field;
 use crate::event::record::Record;
 
 impl Record {
@@ -43,9 +43,7 @@ impl Record {
 
     /// The time as in RFC 3339, in UTC and with milliseconds.
     pub(super) fn timestamp(&self) -> String {
-        let ms = milliseconds(self.unix_time());
-        let seconds = utc_time((ms / 1000).cast_signed());
-        format!("{}.{:03}Z", seconds.trim_end_matches('Z'), ms % 1000)
+        clock::utc_time_with_ms(self.unix_time())
     }
 }
 

@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 use std::ops::Range;
 use std::time::Duration;
 
-use crate::metrics::SlowCause;
+use crate::metrics::{RequestType, SlowCause};
 
 /// The number of delays of one kind that are kept.
 const DELAYS_MAX: usize = 64;
@@ -17,6 +17,8 @@ pub(super) struct Delays {
     pub(super) event_loop: Periods,
     /// When this server learned of its current leader. `None` while it has no leader.
     pub(super) leader_since: Option<Duration>,
+    /// When writes last waited for admission.
+    pub(super) queued_at: Option<Duration>,
 }
 
 /// Periods in the order of their ends.
@@ -39,7 +41,12 @@ impl Periods {
 
 impl Delays {
     /// The cause of a request that took `took` and ended at `now`.
-    pub(super) fn cause(&self, now: Duration, took: Duration) -> SlowCause {
+    pub(super) fn cause(
+        &self,
+        request_type: RequestType,
+        now: Duration,
+        took: Duration,
+    ) -> SlowCause {
         let arrived = now.saturating_sub(took);
         // A slow disk also stalls an event loop that waits for it, so the disk comes first.
         if self.disk.total_since(arrived) >= took / 2 {
@@ -49,6 +56,8 @@ impl Delays {
         } else if self.leader_since.is_none_or(|since| since > arrived) {
             // This includes the time in which a follower still believed in a failed leader.
             SlowCause::NoLeader
+        } else if request_type == RequestType::Write && self.queued_at > Some(arrived) {
+            SlowCause::Queue
         } else {
             SlowCause::Replication
         }
@@ -66,7 +75,7 @@ mod tests {
     #[test]
     fn the_cause_is_what_took_most_of_the_time() {
         let mut delays = Delays { leader_since: Some(ms(0)), ..Delays::default() };
-        let cause = |delays: &Delays| delays.cause(ms(10_000), ms(1000));
+        let cause = |delays: &Delays| delays.cause(RequestType::Read, ms(10_000), ms(1000));
         delays.disk.add(ms(9100), ms(5000));
         assert_eq!(cause(&delays), SlowCause::Replication, "the disk was slow before it arrived");
         delays.leader_since = Some(ms(9900));

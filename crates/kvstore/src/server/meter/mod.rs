@@ -14,7 +14,7 @@ use self::delays::Delays;
 use crate::clock;
 use crate::config::NodeOptions;
 use crate::frontend::{Permits, ReplyTo};
-use crate::metrics::{Counters, RequestType, SlowCause};
+use crate::metrics::{Counters, RequestType};
 use crate::service::{Effect, ErrorKind, Response, ServiceError};
 use crate::store::Revision;
 
@@ -35,8 +35,8 @@ pub(super) struct Meter {
     due_us: Option<u64>,
     /// The last leader that this server has known.
     leader: Option<(Term, NodeId)>,
-    /// The slowest request that has not been logged.
-    slow: Option<SlowRequest>,
+    /// The number of writes that wait for admission.
+    pub(super) queued_writes: u64,
     /// When the latest transfer of a snapshot to each server began.
     sending_since: BTreeMap<NodeId, Duration>,
     /// The sender of the latest snapshot, and when its transfer began.
@@ -47,14 +47,6 @@ pub(super) struct Meter {
     pub(super) heartbeat: Option<Duration>,
     /// Counts the open client connections, once the server listens.
     pub(super) clients: Option<Permits>,
-}
-
-/// The slowest request of a batch.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct SlowRequest {
-    request_type: RequestType,
-    took: Duration,
-    cause: SlowCause,
 }
 
 impl Meter {
@@ -155,7 +147,7 @@ impl Meter {
         }
     }
 
-    /// Counts a response. `now_us` is `now` as [`ReplyTo::timestamp`] returns it.
+    /// Counts a response. `now_us` is `now` as a timestamp.
     #[inline]
     pub(super) fn on_response(
         &mut self,
@@ -179,17 +171,19 @@ impl Meter {
     #[cold]
     fn on_slow_request(&mut self, now: Duration, request_type: RequestType, took: Duration) {
         self.counters.slow_reads += u64::from(request_type == RequestType::Read);
-        let cause = self.delays.cause(now, took);
+        let cause = self.delays.cause(request_type, now, took);
         if let Some(count) = self.counters.slow_requests.get_mut(cause as usize) {
             *count += 1;
         }
-        if self.slow.is_none_or(|slowest| slowest.took < took) {
-            self.slow = Some(SlowRequest { request_type, took, cause });
-        }
     }
 
-    pub(super) fn take_slow_request(&mut self) -> Option<SlowRequest> {
-        self.slow.take()
+    /// Call this at the end of a turn.
+    #[inline]
+    pub(super) fn on_queued_writes(&mut self, now: Duration, count: u64) {
+        self.queued_writes = count;
+        if count > 0 {
+            self.delays.queued_at = Some(now);
+        }
     }
 }
 

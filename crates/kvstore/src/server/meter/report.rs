@@ -1,11 +1,13 @@
 //! Reports the measurements: as metrics, and as events of the log.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use raft::node::{Node, RoleName, StateMachineStatus};
 use raft::storage::WriteMode;
 
-use super::{Meter, SlowRequest};
+use super::Meter;
+use crate::activity::Recorded;
 use crate::frontend::Permits;
 use crate::leader::quota::StorageUsage;
 use crate::metrics::{
@@ -37,6 +39,7 @@ impl Server {
         let expiries = self.tls.iter().flat_map(|tls| tls.credentials().expiries.clone());
         let sending = self.local.replica().map(|it| it.sending()).unwrap_or_default();
         let receiving = self.local.replica().and_then(|it| it.receiving());
+        let quotas = self.local.store().map_or(&[][..], |store| store.quotas());
         ServerMetrics {
             server: self.local.me.id.to_string(),
             cluster: self.local.cluster.clone(),
@@ -64,6 +67,9 @@ impl Server {
                 .replica()
                 .is_some_and(|it| it.write_mode() != WriteMode::Inline),
             refuses_writes: write_refusal(&self.local, self.maintenance.quota()).is_some(),
+            queued_writes: self.meter.queued_writes,
+            lost_audit_lines: self.recorder.lost_audit_lines(),
+            prefix_quota_percent: quotas.iter().map(|it| it.percent_used()).max().unwrap_or(0),
             compared_index: self.comparison.compared_index(),
             has_mismatch: !self.comparison.differs_from(&self.local).is_empty(),
             alarms: self.local.store().map(|it| it.alarms().clone()).unwrap_or_default(),
@@ -110,22 +116,46 @@ impl Meter {
     }
 }
 
-impl SlowRequest {
+impl Meter {
+    /// With authentication, the log has no keys, because it has no access control per key.
     #[cold]
-    pub(in crate::server) fn record(self) -> Record {
-        let (request_type, cause) = (self.request_type.name(), self.cause.name());
-        let reason = match self.cause {
-            SlowCause::Disk => "it waited for this server's disk",
-            SlowCause::EventLoop => "this server was busy or paused",
-            SlowCause::NoLeader => "it waited for a leader",
-            SlowCause::Replication => "it waited for other servers",
+    pub(in crate::server) fn slow_request_record(
+        &self,
+        slow: Recorded,
+        shows_keys: bool,
+    ) -> Record {
+        let Recorded { request, request_type, arrived, waited } = slow;
+        let took = Duration::from_micros(request.took_us);
+        let cause = self.delays.cause(request_type, arrived + waited, waited);
+        let (cause, reason) = match cause {
+            _ if waited < took / 2 => ("response", "its response took long to build or to send"),
+            SlowCause::Disk => (cause.name(), "it waited for this server's disk"),
+            SlowCause::EventLoop => (cause.name(), "this server was busy or paused"),
+            SlowCause::NoLeader => (cause.name(), "it waited for a leader"),
+            SlowCause::Replication => (cause.name(), "it waited for other servers"),
+            SlowCause::Queue => (cause.name(), "it waited behind other writes; see `kvctl top`"),
         };
+        let (request_type, keys) =
+            (request_type.name(), if shows_keys { &request.keys } else { "" });
+        let parts = [
+            ("", &*request.operation),
+            (" ", keys),
+            (" by ", &request.user),
+            (" from ", &request.address),
+        ];
+        let parts = parts.iter().filter(|(_, text)| !text.is_empty());
+        let name = String::from_iter(parts.flat_map(|(lead, text)| [*lead, text]));
         let message =
-            format!("a {request_type} request took {} ms: {reason}", self.took.as_millis());
+            format!("a {request_type} request took {} ms: {reason} ({name})", took.as_millis());
         Record::new(Level::Warn, "slow-request", message)
             .field("type", request_type)
-            .field("took_ms", self.took)
+            .field("took_ms", took)
             .field("cause", cause)
+            .field("operation", request.operation.as_str())
+            .field("keys", keys)
+            .field("user", request.user.as_str())
+            .field("address", request.address.as_str())
+            .field("bytes", request.bytes)
             .group(format!("{request_type} {cause}"))
     }
 }

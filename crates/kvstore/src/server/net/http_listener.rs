@@ -251,11 +251,13 @@ impl Acceptor {
 
     fn serve(&self, (socket, layer, caller): (TcpStream, Layer, Caller), slot: ConnectionSlot) {
         if let Ok(socket) = socket.into_std() {
+            let address = socket.peer_addr().ok();
             let (stream, is_loopback) = (DetachedHttpStream { socket, layer }, self.is_loopback);
             let is_metrics_only = self.port == Port::Metrics;
             self.workers.serve_http(HttpConnection {
                 stream,
                 caller,
+                address,
                 is_loopback,
                 is_metrics_only,
                 peer_port_input: None,

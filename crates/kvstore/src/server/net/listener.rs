@@ -239,7 +239,7 @@ async fn shake_hands(
     };
     match accepted {
         Accepted::Client(level) => {
-            workers.serve(NewClient { socket, input, level, permit, caller })
+            workers.serve(NewClient { socket, input, level, permit, caller, address: remote })
         }
         Accepted::Peer(session) => {
             peer::inbound::serve(server, socket, session, certificate, input).await

@@ -53,6 +53,7 @@ pub(super) async fn serve(
     let is_loopback = socket.local_addr().is_ok_and(|it| it.ip().to_canonical().is_loopback());
     let layer = session.map_or(Layer::Plaintext(None), |it| Layer::Tls(it, BytesMut::new()));
     workers.serve_http(HttpConnection {
+        address: socket.peer_addr().ok(),
         stream: DetachedHttpStream { socket: socket.into_std()?, layer },
         caller: Caller::Anonymous,
         is_loopback,

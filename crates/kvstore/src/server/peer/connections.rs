@@ -23,8 +23,10 @@ use crate::forward;
 use crate::metrics::{Histogram, PeerTraffic};
 use crate::server::meter::round_trips::RoundTrips;
 use crate::service::{ForwardMessage, SendError};
+use crate::wire::PROTOCOL_VERSION_ACTIVITY;
 use crate::wire::digest::{self, DigestMessage};
 use crate::wire::frame::FrameError;
+use crate::wire::handshake::level_of_version;
 use crate::wire::peer;
 use crate::wire::repair::{self, RepairMessage};
 use crate::wire::server_report::{self, ReportMessage};
@@ -285,6 +287,12 @@ impl PeerConnections {
     pub(super) fn accepts_reports(&self, member: Member) -> Option<bool> {
         // Reports and forwarding began with the same version.
         Some(self.to_member(member)?.open.borrow().as_ref()?.session.accepts_forwarding())
+    }
+
+    /// Whether a member is connected, and reports what its clients do.
+    pub(super) fn accepts_activity(&self, member: Member) -> bool {
+        let level = || Some(self.to_member(member)?.open.borrow().as_ref()?.session.level);
+        level() >= Some(level_of_version(PROTOCOL_VERSION_ACTIVITY))
     }
 
     /// Sends a report or a request for one, unless the member cannot receive it now.

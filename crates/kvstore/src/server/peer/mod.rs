@@ -14,10 +14,12 @@
 //! - `rollback.rs` is what happens when others report that this server's directory is an older
 //!   copy.
 //! - `relocate.rs` lets a server come back whose address has changed.
-//! - `overview.rs` exchanges the reports of the cluster overview (`report_cache.rs`).
+//! - `overview.rs` exchanges the reports of the cluster overview (`report_cache.rs`), and
+//!   `activity.rs` those of `kvctl top`.
 //! - `repair.rs` fetches and serves copies of damaged values.
 //! - `snapshots.rs` has the connections for snapshots (`snapshot_channel.rs`).
 
+mod activity;
 pub(super) mod authorize;
 pub(super) mod claims;
 mod connections;
@@ -67,7 +69,9 @@ use crate::peer_identity::{KnownPeers, SILENCE_MAX};
 use crate::service::{ForwardMessage, SendError};
 use crate::store::FeatureLevel;
 use crate::transport::buffered_socket::BufferedSocket;
+use crate::wire::activity::Activity;
 use crate::wire::response::LeaderHint;
+use crate::wire::server_report::ServerReport;
 
 /// Servers outside the cluster of which it is remembered when they were heard.
 const UNKNOWN_CONTACTS_MAX: usize = 64;
@@ -84,7 +88,8 @@ pub(super) struct Peers {
     last_contact: BTreeMap<NodeId, Instant>,
     /// Connections for snapshots that others have made.
     snapshot_connection_count: u32,
-    reports: ReportCache,
+    reports: ReportCache<ServerReport>,
+    activities: ReportCache<Activity>,
     repairs: repair::Repairs,
     /// The sockets that are read, whichever side has connected.
     sockets: Vec<Weak<BufferedSocket>>,

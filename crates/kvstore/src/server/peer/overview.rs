@@ -54,6 +54,8 @@ impl Server {
     pub(super) fn on_report_message(&mut self, from: Member, message: ReportMessage) {
         let Some(exchange) = self.peers.exchange_with(&self.local, from) else { return };
         match message {
+            ReportMessage::ActivityRequest => self.on_activity_message(from, None),
+            ReportMessage::Activity(report) => self.on_activity_message(from, Some(report)),
             ReportMessage::Report(report) => exchange.on_report(report),
             ReportMessage::Request => {
                 if exchange.admit_response() {
@@ -111,7 +113,11 @@ impl Peers {
         }
     }
 
-    fn exchange_with(&mut self, local: &LocalMember, member: Member) -> Option<&mut Exchange> {
+    fn exchange_with(
+        &mut self,
+        local: &LocalMember,
+        member: Member,
+    ) -> Option<&mut Exchange<ServerReport>> {
         let Phase::Running(running) = &local.phase else { return None };
         let configuration = running.node().configuration();
         self.reports.entry(member, |it| configuration.contains(it))

@@ -9,7 +9,6 @@ use raft::node::Member;
 use tokio::time::Instant;
 
 use crate::service::Overview;
-use crate::wire::server_report::ServerReport;
 
 /// A member whose last report is older than this is unreachable, even if its connection is open.
 pub(super) const REPORT_AGE_MAX: Duration = Duration::from_secs(2);
@@ -21,21 +20,33 @@ const REQUEST_INTERVAL: Duration = Duration::from_millis(200);
 /// requests in its socket, and responds to one of them.
 const RESPONSE_INTERVAL: Duration = Duration::from_millis(50);
 
-#[derive(Debug, Default)]
-pub(super) struct ReportCache(BTreeMap<Member, Exchange>);
+#[derive(Debug)]
+pub(super) struct ReportCache<T>(BTreeMap<Member, Exchange<T>>);
 
 /// The reports that this server and one member exchange.
-#[derive(Debug, Default)]
-pub(super) struct Exchange {
-    report: Option<(Instant, Arc<ServerReport>)>,
+#[derive(Debug)]
+pub(super) struct Exchange<T> {
+    report: Option<(Instant, Arc<T>)>,
     last_request: Option<Instant>,
     /// The time of the first request since the member's last report.
     waiting_since: Option<Instant>,
     last_response: Option<Instant>,
 }
 
-impl ReportCache {
-    pub(super) fn get(&self, member: Member) -> Option<&Exchange> {
+impl<T> Default for ReportCache<T> {
+    fn default() -> Self {
+        ReportCache(BTreeMap::new())
+    }
+}
+
+impl<T> Default for Exchange<T> {
+    fn default() -> Self {
+        Exchange { report: None, last_request: None, waiting_since: None, last_response: None }
+    }
+}
+
+impl<T> ReportCache<T> {
+    pub(super) fn get(&self, member: Member) -> Option<&Exchange<T>> {
         self.0.get(&member)
     }
 
@@ -44,13 +55,13 @@ impl ReportCache {
         &mut self,
         member: Member,
         is_member: impl Fn(Member) -> bool,
-    ) -> Option<&mut Exchange> {
+    ) -> Option<&mut Exchange<T>> {
         self.0.retain(|known, _| is_member(*known));
         is_member(member).then(|| self.0.entry(member).or_default())
     }
 }
 
-impl Exchange {
+impl<T> Exchange<T> {
     /// Returns whether a request may be sent now, and if so records it.
     pub(super) fn admit_request(&mut self) -> bool {
         if self.last_request.is_some_and(|last| last.elapsed() > REPORT_AGE_MAX) {
@@ -69,7 +80,7 @@ impl Exchange {
         restart_if_due(&mut self.last_response, RESPONSE_INTERVAL)
     }
 
-    pub(super) fn on_report(&mut self, report: Arc<ServerReport>) {
+    pub(super) fn on_report(&mut self, report: Arc<T>) {
         (self.report, self.waiting_since) = (Some((Instant::now(), report)), None);
     }
 
@@ -79,7 +90,7 @@ impl Exchange {
     }
 
     /// The last report, and its age.
-    pub(super) fn report(&self) -> Option<(Duration, Arc<ServerReport>)> {
+    pub(super) fn report(&self) -> Option<(Duration, Arc<T>)> {
         self.report.as_ref().map(|(at, report)| (at.elapsed(), Arc::clone(report)))
     }
 }

@@ -5,7 +5,7 @@ use raft::node::{CampaignBlocker, Member, NodeId, StateMachineStatus, Voter};
 
 use super::disk_space::disk_problem;
 use super::new_cluster::{missing_data_warning, new_cluster_warning};
-use super::quota::{alarm_problem, quota_problem};
+use super::quota::{alarm_problem, prefix_quota_problem, quota_problem};
 use super::security::security_warnings;
 use crate::config::{Compaction, HistoryConfig, Outdated};
 use crate::leader::maintenance::size_after_compaction;
@@ -31,6 +31,7 @@ impl Server {
         texts.extend(self.own_problems());
         texts.extend(self.comparison.warning(local));
         texts.extend(alarm_problem(local));
+        texts.extend(prefix_quota_problem(local));
         texts.extend(security_warnings(local, self.tls.as_deref()));
         texts.extend(oversized_revision(local, self.maintenance.history_config()));
         texts.extend(self.warnings.other_cluster());

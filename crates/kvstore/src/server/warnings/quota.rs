@@ -13,11 +13,15 @@ use crate::server::local::LocalMember;
 /// A store stays at its quota for a long time, so each kind of event is logged at most this often.
 const LOG_INTERVAL: Duration = Duration::from_secs(60);
 
+/// A write is refused before its prefix is quite full.
+const NEARLY_FULL_PERCENT: u64 = 90;
+
 /// When each kind of event was last logged.
 #[derive(Debug, Default)]
 pub(super) struct QuotaEvents {
     compacted_at: Option<Instant>,
     reached_at: Option<Instant>,
+    prefixes_at: Option<Instant>,
 }
 
 /// The warning of a leader that refuses writes because of its quota.
@@ -32,6 +36,17 @@ pub(super) fn quota_problem(local: &LocalMember, quota: Option<Quota>) -> Option
     ))
 }
 
+/// The warning of a leader about prefixes that are nearly full. Any user may see it, so it names no
+/// prefix.
+pub(super) fn prefix_quota_problem(local: &LocalMember) -> Option<String> {
+    let full = local.store()?.quotas().iter().filter(|it| it.percent_used() >= NEARLY_FULL_PERCENT);
+    let count = Some(full.count()).filter(|count| *count > 0 && local.as_leader().is_some())?;
+    Some(format!(
+        "prefixes that use at least {NEARLY_FULL_PERCENT}% of their quota: {count}; run `kvctl \
+         quota list`"
+    ))
+}
+
 /// The warning of a leader that refuses writes because of an alarm.
 pub(super) fn alarm_problem(local: &LocalMember) -> Option<String> {
     local.as_leader()?;
@@ -42,8 +57,14 @@ pub(super) fn alarm_problem(local: &LocalMember) -> Option<String> {
 }
 
 impl Warnings {
-    /// Logs that the quota has caused a compaction, or is reached.
+    /// Logs that the quota has caused a compaction or is reached, and that a prefix is full.
     pub(crate) fn warn_of_quota(&mut self, local: &LocalMember, maintenance: &mut Maintenance) {
+        if self.quota.prefixes_at.is_none_or(|at| at.elapsed() >= LOG_INTERVAL)
+            && let Some(text) = prefix_quota_problem(local)
+        {
+            self.quota.prefixes_at = Some(Instant::now());
+            self.events.warn("prefix-quota", text);
+        }
         let Some(quota) = maintenance.quota() else { return };
         if let Some(revision) = maintenance.take_quota_compaction()
             && is_due(&mut self.quota.compacted_at)

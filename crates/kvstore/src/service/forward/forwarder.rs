@@ -40,6 +40,8 @@ pub(in crate::service) struct Forwarder<R> {
     /// An attempt that has no result after this time is assumed to be lost.
     attempt_timeout: Duration,
     bytes: u64,
+    /// The part of `bytes` that belongs to writes.
+    write_bytes: u64,
 }
 
 impl<R> Forwarder<R> {
@@ -53,11 +55,16 @@ impl<R> Forwarder<R> {
             sessions: SessionPool::new(nonce),
             attempt_timeout,
             bytes: 0,
+            write_bytes: 0,
         }
     }
 
     pub(in crate::service) fn bytes(&self) -> u64 {
         self.bytes
+    }
+
+    pub(in crate::service) fn write_bytes(&self) -> u64 {
+        self.write_bytes
     }
 
     pub(in crate::service) fn requesters(&self) -> impl Iterator<Item = &R> {
@@ -86,12 +93,14 @@ impl<R> Forwarder<R> {
 
     /// Queues a request. A write gets a new sequence number.
     pub(super) fn insert(&mut self, requester: R, mut request: Request) {
+        let bytes = request.operation.bytes();
         if let Operation::Propose(proposal) = &mut request.operation {
             proposal.session = None;
+            self.write_bytes += bytes;
         }
         let id = self.next_request;
         self.next_request += 1;
-        self.bytes += request.operation.bytes();
+        self.bytes += bytes;
         match request.operation {
             // A keep-alive must not wait behind a backlog of writes.
             Operation::Lease(_) => self.queue.push_front(id),
@@ -105,7 +114,11 @@ impl<R> Forwarder<R> {
 
     pub(super) fn remove(&mut self, id: u64) -> Option<Forwarded<R>> {
         let forwarded = self.requests.remove(&id)?;
-        self.bytes -= forwarded.request.operation.bytes();
+        let bytes = forwarded.request.operation.bytes();
+        self.bytes -= bytes;
+        if let Operation::Propose(_) = forwarded.request.operation {
+            self.write_bytes -= bytes;
+        }
         if let Some(tag) = forwarded.session() {
             self.sessions.close(tag);
         }
@@ -229,7 +242,10 @@ mod tests {
             let mut forwarder = Forwarder::new(nonce, Duration::from_secs(1));
             let operation = Operation::Lease(Box::new(LeaseSubject::List(None)));
             let (caller, routing) = (Caller::Anonymous, Routing::Forward);
-            forwarder.insert((), Request { caller, deadline: Duration::MAX, routing, operation });
+            forwarder.insert(
+                (),
+                Request { caller, connection: 0, deadline: Duration::MAX, routing, operation },
+            );
             forwarder.front().unwrap().0
         };
         assert!(first_request(u64::MAX).abs_diff(first_request(1 << 40)) > 1 << 32);

@@ -36,7 +36,8 @@ impl<R: Requester> Service<R> {
                 match self.check_forwarded(host, from, operation) {
                     Ok(operation) => {
                         let routing = Routing::LeaderOnly;
-                        let request = Request { caller, deadline, routing, operation };
+                        let request =
+                            Request { caller, connection: 0, deadline, routing, operation };
                         self.admit(host, now, origin, request);
                     }
                     Err(error) => self.respond_to(host, now, origin, Err(error)),

@@ -158,7 +158,8 @@ impl Rights<'_> {
             Mutation::Compact(_, Compaction::Idempotent | Compaction::Strict)
             | Mutation::Auth(_)
             | Mutation::RaiseAlarm(_)
-            | Mutation::ClearAlarm(_) => self.root(),
+            | Mutation::ClearAlarm(_)
+            | Mutation::Quota(_) => self.root(),
             Mutation::Compact(_, Compaction::Through)
             | Mutation::Expire(_)
             | Mutation::CheckpointLeases(_)

@@ -113,6 +113,20 @@ pub enum AuthLimit {
 }
 
 impl AuthError {
+    /// Whether the caller is no user, or lacks a permission.
+    #[cfg(feature = "service")]
+    pub(crate) fn is_denial(self) -> bool {
+        matches!(
+            self,
+            AuthError::LoginRequired
+                | AuthError::InvalidLogin
+                | AuthError::WrongPassword
+                | AuthError::UnknownCertificateUser
+                | AuthError::PermissionDenied(_)
+                | AuthError::RetryDenied
+        )
+    }
+
     /// Whether the caller has not proved who it is. Logging in may help.
     #[must_use]
     pub fn is_unauthenticated(self) -> bool {

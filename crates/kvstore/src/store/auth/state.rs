@@ -165,6 +165,14 @@ impl Auth {
         name.and_then(|name| self.user(name)).ok_or(error)
     }
 
+    /// The name by which a caller is known. A certificate has one even if no user has that name.
+    pub fn name_of(&self, caller: &Caller) -> Option<Arc<str>> {
+        match caller {
+            Caller::Certificate(name) => Some(Arc::clone(name)),
+            other => self.user_of(other).ok().map(|user| Arc::clone(&user.name)),
+        }
+    }
+
     /// Adds a user, or replaces the one with the same name.
     pub(in crate::store) fn insert_user(&mut self, user: User) {
         self.remove_user(&user.name);

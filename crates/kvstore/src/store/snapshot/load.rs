@@ -11,14 +11,15 @@ use super::{
     ALARM, ATTRIBUTES, AUTH, BASE_VERSION, CHECKPOINT, CHECKPOINTS_VERSION, CLIENT_URLS,
     EMPTY_COMPACTION, END, End, FILES, FILES_VERSION, HEAD, HISTORY_VERSION, Head, KEY, Key,
     LARGE_VERSION, LEASE, LEASE_CLOCK, LEASES_VERSION, MINUTE, OLDER, OWNED_SESSION, Older,
-    PURGE_FILES_VERSION, PURGE_VERSION, REFERENCE, ROLE, RestoreError, SESSION, Session, TOMBSTONE,
-    UPLOAD, USER,
+    PURGE_FILES_VERSION, PURGE_VERSION, QUOTA, REFERENCE, ROLE, RestoreError, SESSION, Session,
+    TOMBSTONE, UPLOAD, USER,
 };
 use crate::store::auth::{AuthError, Permission, User};
 use crate::store::codec::{self, DecodeError};
 use crate::store::digest::Coverage;
 use crate::store::history::{History, HistoryStart};
 use crate::store::keyspace::Keyspace;
+use crate::store::prefix_quota::QuotaStatus;
 use crate::store::session::SessionRecord;
 use crate::store::tree::Records;
 use crate::store::upload::UploadRecord;
@@ -60,6 +61,7 @@ enum Parsed<'a> {
     Auth(AuthRecord),
     Upload(UploadRecord),
     Alarm(Alarm),
+    Quota(QuotaStatus),
     Session(SessionRecord),
     End(End),
 }
@@ -166,6 +168,7 @@ impl SnapshotCounter {
                 self.is_complete = true;
                 Ok(Parsed::End(end))
             }
+            (QUOTA, Some(_)) if level >= FeatureLevel::PURGE => read_quota(body),
             (_, Some(_)) if self.has_files => read_version_6_record(kind, body),
             (_, Some(_)) if level >= FeatureLevel::LARGE => read_version_5_record(kind, body),
             (_, Some(_)) if level >= FeatureLevel::ETCD => read_version_4_record(kind, body),
@@ -188,6 +191,10 @@ impl SnapshotCounter {
         let summary = self.summary.filter(|_| self.is_complete);
         summary.ok_or(RestoreError::Contradiction("the end record is missing"))
     }
+}
+
+fn read_quota(body: &[u8]) -> Result<Parsed<'_>, RestoreError> {
+    Ok(Parsed::Quota(codec::exact("a quota", body)?))
 }
 
 /// Reads one of the records that versions 4 to 6 add.
@@ -389,6 +396,7 @@ impl SnapshotLoader {
             (Parsed::Auth(record), _) => restore_auth(store, record),
             (Parsed::Upload(record), _) => store.uploads.restore(&record),
             (Parsed::Alarm(alarm), _) => store.alarms.raise(alarm),
+            (Parsed::Quota(quota), _) => keyspace.quotas.insert(quota),
             (Parsed::Session(session), _) => {
                 if !store.sessions.restore(session) {
                     return contradiction("a session is duplicated");
@@ -396,6 +404,9 @@ impl SnapshotLoader {
             }
             (Parsed::End(end), _) => {
                 keyspace.restore(std::mem::take(&mut self.keys));
+                if !keyspace.has_correct_quotas() {
+                    return contradiction("a quota differs from the keys of its prefix");
+                }
                 if let Some(history) = keyspace.history_mut() {
                     std::mem::take(&mut self.history).finish(history)?;
                     if store.level >= FeatureLevel::PURGE {

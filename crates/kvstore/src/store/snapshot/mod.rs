@@ -56,7 +56,11 @@
 //!  20 reference    file, offset, size, length, checksum    before a 1 or 5 whose value it replaces
 //! ```
 //!
-//! Versions 7 and 8 are versions 5 and 6 at feature level 5.
+//! Versions 7 and 8 are versions 5 and 6 at feature level 5. They add:
+//!
+//! ```text
+//!  21 quota        prefix, limits, mode, what the prefix uses          after all alarms, by prefix
+//! ```
 //!
 //! Versions 1 to 6 are released. A new kind of record needs a new version and a new feature level,
 //! because released servers reject a snapshot with an unknown kind.
@@ -119,6 +123,7 @@ const UPLOAD: u8 = 17;
 const ALARM: u8 = 18;
 const FILES: u8 = 19;
 const REFERENCE: u8 = 20;
+const QUOTA: u8 = 21;
 
 #[derive(Serialize, Deserialize)]
 struct Head {
@@ -234,6 +239,7 @@ impl Store {
             self.auth.users().try_for_each(|user| out.write(USER, user))?;
             self.uploads.records().try_for_each(|record| out.write(UPLOAD, &record))?;
             self.alarms.iter().try_for_each(|alarm| out.write(ALARM, &alarm))?;
+            self.quotas().iter().try_for_each(|quota| out.write(QUOTA, quota))?;
         } else {
             out.write(HEAD, &self.head(BASE_VERSION))?;
             for record in self.keyspace.records().iter() {
@@ -417,7 +423,8 @@ impl Store {
         let other = self.members.records_bytes_max()
             + self.auth.records_bytes_max()
             + self.uploads.records_bytes_max()
-            + self.alarms.records_bytes_max();
+            + self.alarms.records_bytes_max()
+            + self.keyspace.quotas.records_bytes_max();
         [keys, history, leases, checkpoints, other, self.size().live_bytes, self.sessions.bytes()]
             .into_iter()
             .fold(HEAD_AND_END_BYTES_MAX, u64::saturating_add)

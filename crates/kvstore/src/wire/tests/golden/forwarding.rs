@@ -122,6 +122,7 @@ pub(super) fn add(golden: &mut Golden) {
         "auth" Auth(_) => Auth(crate::store::auth::AuthError::InvalidLogin),
         "member" Member(_) => Member(MemberError::QuorumAtRisk),
         "corrupt" Corrupt => Corrupt,
+        "prefix-quota" PrefixQuota => PrefixQuota,
     });
     for (name, kind) in kinds {
         golden.add(format!("forward/error/{name}"), &postcard(&kind));

@@ -263,6 +263,7 @@ fn state(golden: &mut Golden, level: FeatureLevel) {
             "large-txn" Extension::LargeTxn(_) => super::nested::uploaded().1,
             "raise-alarm" Extension::RaiseAlarm(_) => Extension::RaiseAlarm(ALARM),
             "clear-alarm" Extension::ClearAlarm(_) => Extension::ClearAlarm(ALARM),
+            "quota" Extension::Quota(_) => Extension::Quota(super::clients::set_quota()),
         });
         for (name, command) in commands {
             // The name contains the level, so the level of a released command cannot change.

@@ -9,6 +9,7 @@
 
 mod auth;
 mod certificates;
+mod clients;
 mod details;
 mod digest;
 mod feed;
@@ -139,6 +140,7 @@ fn every_message_has_the_bytes_that_were_released() {
     repair::add(&mut golden);
     digest::add(&mut golden);
     usage::add(&mut golden);
+    clients::add(&mut golden);
     feed::add(&mut golden);
     golden.check();
 }

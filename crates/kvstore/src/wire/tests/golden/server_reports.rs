@@ -7,6 +7,7 @@ use proptest::prelude::*;
 use raft::node::{Boot, Configuration, Incarnation, Index, Position, Term};
 
 use super::super::document::status_report;
+use super::clients::activity;
 use super::{Golden, every};
 use crate::wire::peer::Recipient;
 use crate::wire::server_report::{
@@ -45,6 +46,8 @@ pub(super) fn add(golden: &mut Golden) {
     for (name, message) in every!(ReportMessage {
         "request" ReportMessage::Request => ReportMessage::Request,
         "report" ReportMessage::Report(_) => ReportMessage::Report(Arc::new(report())),
+        "activity-request" ReportMessage::ActivityRequest => ReportMessage::ActivityRequest,
+        "activity" ReportMessage::Activity(_) => ReportMessage::Activity(activity()),
     }) {
         let (name, bytes) = (format!("server-report/{name}"), encoded(&message));
         golden.add_frame(name, &bytes, &(TO, message), server_report::decode);

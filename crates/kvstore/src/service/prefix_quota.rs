@@ -1,0 +1,82 @@
+//! Refuses the writes that would exceed the quota of a prefix.
+//!
+//! Each write in flight reserves what it adds. No write waits for another one here, so a full
+//! prefix delays nothing. A write that only fits if those in flight fail is refused.
+
+use bytes::Bytes;
+
+use super::authorize::is_retry;
+use super::error::{Effect, ErrorKind, ServiceError};
+use super::host::Host;
+use super::request::{Operation, Requester};
+use super::state::Service;
+use super::table::Origin;
+use crate::store::Keys;
+use crate::store::auth::Need;
+use crate::store::prefix_quota::Growth;
+
+#[inline]
+pub(super) fn has_prefix_quotas(host: &impl Host) -> bool {
+    host.store().is_some_and(|store| !store.quotas().is_empty())
+}
+
+impl<R: Requester> Service<R> {
+    /// Decides on a request that is about to go to the replica.
+    #[inline(never)]
+    pub(super) fn reserve_prefixes(
+        &mut self,
+        host: &impl Host,
+        key: usize,
+    ) -> Result<(), ServiceError> {
+        self.table.prefixes.release(key);
+        let (Some(pending), Some(store)) = (self.table.get(key), host.store()) else {
+            return Ok(());
+        };
+        let Operation::Propose(proposal) = &pending.request.operation else { return Ok(()) };
+        let Some(command) = proposal.decode() else { return Ok(()) };
+        let growth = match proposal.is_large {
+            true => proposal.checked_growth.as_deref().cloned(),
+            false => store.prefix_growth(&command.mutation),
+        };
+        let exceeded = |(prefix, growth): &(Bytes, Growth)| {
+            let status = store.quotas().iter().find(|status| status.quota.prefix == prefix)?;
+            let in_flight = self.table.prefixes.total(prefix);
+            Some(refusal(prefix, &status.exceeded_limit(in_flight, *growth)?))
+        };
+        let error = match &growth {
+            Some(growth) => growth.iter().find_map(exceeded),
+            None => Some(ServiceError::not_applied(
+                ErrorKind::Overloaded,
+                "the leader lacks a part of this large write; retry",
+            )),
+        };
+        // The store denies a caller without permission, who must not learn of the quota. The retry
+        // of a write that was applied must get its result.
+        let need = Need::Command(&command.mutation, &[]);
+        let is_allowed = || store.authorize(&pending.request.caller, need).is_ok();
+        match error {
+            Some(error) if is_allowed() && !is_retry(host, &pending.request) => {
+                // A server that forwards a write knows its earlier attempts itself.
+                Err(error.with_effect(match pending.origin {
+                    Origin::Local(_) => self.effect_of_refusal(key, pending),
+                    _ => Effect::NotApplied,
+                }))
+            }
+            Some(_) => Ok(()),
+            None => {
+                self.table.prefixes.reserve(key, growth.unwrap_or_default());
+                Ok(())
+            }
+        }
+    }
+}
+
+#[cold]
+fn refusal(prefix: &Bytes, limit: &str) -> ServiceError {
+    let message = format!(
+        "the write exceeds the quota of the prefix {} ({limit})\ndelete keys with that prefix, or \
+         raise its quota; see `kvctl quota list`",
+        Keys::Key(prefix.clone())
+    );
+    ServiceError::not_applied(ErrorKind::PrefixQuota, message)
+}

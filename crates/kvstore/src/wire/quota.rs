@@ -1,0 +1,48 @@
+//! The request that lists or changes the quotas of prefixes, and its response, from protocol
+//! version 7.
+
+use bytes::{Bytes, BytesMut};
+use serde::{Deserialize, Serialize};
+
+use super::frame::{Kind, Message};
+use crate::store::codec::{self, DecodeError};
+use crate::store::prefix_quota::{QUOTAS_MAX, QuotaChange, QuotaStatus};
+
+/// Requests a [`QuotaReport`]. Any server may respond.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct QuotaRequest {
+    /// How much longer the client waits, in milliseconds.
+    pub timeout_ms: u32,
+    /// What is changed first. A change has no session.
+    pub change: Option<QuotaChange>,
+}
+
+/// The quotas of the prefixes that the caller may read, sorted by prefix.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct QuotaReport(
+    #[serde(deserialize_with = "codec::at_most::<QUOTAS_MAX, _, _>")] pub Vec<QuotaStatus>,
+);
+
+impl Message for QuotaRequest {
+    const KIND: Kind = Kind::QUOTA;
+
+    fn encode_body(&self, out: &mut BytesMut) {
+        codec::append(out, self);
+    }
+
+    fn decode_body(body: &Bytes) -> Result<QuotaRequest, DecodeError> {
+        codec::exact("QuotaRequest", body)
+    }
+}
+
+impl Message for QuotaReport {
+    const KIND: Kind = Kind::QUOTA_REPORT;
+
+    fn encode_body(&self, out: &mut BytesMut) {
+        codec::append(out, self);
+    }
+
+    fn decode_body(body: &Bytes) -> Result<QuotaReport, DecodeError> {
+        codec::exact("QuotaReport", body)
+    }
+}
