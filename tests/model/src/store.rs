@@ -284,6 +284,7 @@ impl StoreModel {
                 Extension::LargeTxn(_)
                 | Extension::SetClientUrls(..)
                 | Extension::SetAttributes(..)
+                | Extension::Quota(_)
                 | Extension::Auth(_) => Applied::Recorded,
                 other => unreachable!("the model does not have `{other}`"),
             },

@@ -6,21 +6,24 @@ use std::time::Duration;
 use bytes::Bytes;
 use kvstore::store::auth::{Permission, PermissionKind};
 use kvstore::store::command::{Body, Command, Decoded};
+use kvstore::store::prefix_quota::{PrefixQuota, QuotaChange};
 use kvstore::store::txn::{
     Branch, Comparison, Operand, Relation, Transaction, TxnOperation, TxnOutcome,
 };
 use kvstore::store::usage::UsageQuery;
 use kvstore::store::watch::WatchFilter;
 use kvstore::store::{
-    Action, Condition, Content, FeatureLevel, Fence, Grant, HistoryPosition, Keys, LeaseId,
-    Operation, Order, Revision, SetLease, Ttl,
+    Action, Condition, Content, Extension, FeatureLevel, Fence, Grant, HistoryPosition, Keys,
+    LeaseId, Operation, Order, Revision, SetLease, Ttl,
 };
+use kvstore::wire::activity::ActivityRequest;
 use kvstore::wire::admin::{Change, MemberChange, Transfer};
 use kvstore::wire::auth::{AuthCall, AuthRequest, Secret};
 use kvstore::wire::details::Details;
 use kvstore::wire::feed::FeedRequest;
 use kvstore::wire::lease::{LeaseRequest, LeaseSubject};
 use kvstore::wire::query::{Features, PinnedRevision, Query, QuerySubject, ScanAt, Watch};
+use kvstore::wire::quota::QuotaRequest;
 use kvstore::wire::read_txn::ReadTxn;
 use kvstore::wire::request::{Log, Scan, Selection, Status};
 use kvstore::wire::snapshot::{ExportFormat, ExportRequest, SnapshotRequest};
@@ -57,7 +60,7 @@ fn case<M: Message + std::fmt::Debug>(since: u16, request: M, rule: impl Into<Ru
 }
 
 fn cases() -> Vec<Case> {
-    [reads(), writes(), leases_and_cluster(), auth()].into_iter().flatten().collect()
+    [reads(), writes(), leases_and_cluster(), clients(), auth()].into_iter().flatten().collect()
 }
 
 fn all() -> Keys {
@@ -196,6 +199,22 @@ fn leases_and_cluster() -> Vec<Case> {
         change(MemberChange::Promote { id: id() }),
         change(MemberChange::Remove { id: id() }),
         change(MemberChange::Replace { old: id(), new: id(), address: None }),
+    ]
+}
+
+fn clients() -> Vec<Case> {
+    let quota = |change| QuotaRequest { timeout_ms: TIMEOUT_MS, change };
+    // The writer may write to this prefix, but it may not change its quota.
+    let prefix = || Bytes::from("k/");
+    let limits =
+        PrefixQuota { prefix: prefix(), bytes_max: None, keys_max: Some(1000), only_warns: false };
+    let set = QuotaChange::Set(limits);
+    vec![
+        case(7, ActivityRequest { timeout_ms: TIMEOUT_MS }, Root),
+        case(7, quota(None), User),
+        case(7, quota(Some(set.clone())), Root),
+        case(7, quota(Some(QuotaChange::Remove("none/".into()))), Root.failing("has no quota")),
+        case(3, write(Extension::Quota(set).to_bytes(None)), Root),
     ]
 }
 

@@ -49,6 +49,8 @@ fn cases() -> Vec<Case> {
         ("GET", "/v1/kv?prefix=k/&start=a&end=z", None, Read(Wide).into()),
         ("GET", "/v1/kv?start=k/a", None, Root.into()),
         ("GET", "/v1/kv?cursor={cursor}", None, Read(Wide).into()),
+        ("GET", "/v1/activity", None, Root.into()),
+        ("GET", "/v1/activity?long", None, Root.into()),
         ("GET", "/v1/usage", None, Root.into()),
         ("GET", "/v1/usage?prefix=k/&delimiter=/&depth=1&limit=5&stale", None, Read(Wide).into()),
         ("GET", "/v1/history", None, Root.into()),

@@ -220,6 +220,8 @@ fn keys_leases_and_watches_are_counted() {
     drop(watch);
     expect("etcd_debugging_mvcc_watcher_total", 0);
     expect(r#"grpc_server_handled_total{grpc_code="Canceled",grpc_method="Watch""#, 1);
+    let _native = cluster.background("kvctl watch a");
+    expect("etcd_debugging_mvcc_watcher_total", 1);
 }
 
 #[test]

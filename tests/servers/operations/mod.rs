@@ -1,6 +1,7 @@
 //! What an operator relies on: probes, metrics, the REST API, logs, and the procedures of the
 //! manual.
 
+mod clients;
 mod config;
 mod level_hold;
 mod logs;

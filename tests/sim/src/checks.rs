@@ -81,6 +81,7 @@ pub(super) struct Checks {
     pub(super) retention: Retention,
     pub(super) quota: QuotaChecks,
     pub(super) alarm_refusals: u64,
+    pub(super) prefix_refusals: u64,
     pub(super) auth: AuthChecks,
     /// How many servers were restarted with the newer program.
     pub(super) upgrades: u64,

@@ -73,6 +73,8 @@ pub(super) enum Happening {
     Filler(u64),
     /// The operator who raises alarms takes the step with this number.
     AlarmOperator(u64),
+    /// The client whose prefixes have quotas takes the step with this number.
+    Tenant(u64),
     /// A user or the administrator submits a request.
     User,
     /// A user sends a write again.
@@ -91,6 +93,9 @@ pub(super) fn plan_workloads(plan: &Plan, agenda: &mut Agenda<Happening>) {
         if store.has_alarms {
             agenda.plan(Moment(1), Happening::AlarmOperator(0));
         }
+    }
+    if store.has_tenant {
+        agenda.plan(Moment(1), Happening::Tenant(0));
     }
     if store.forwards_every != NEVER {
         agenda.plan(Moment(store.forwards_every), Happening::Forwarder);

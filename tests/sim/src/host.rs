@@ -10,9 +10,12 @@ use kvstore::leader::maintenance::Maintenance;
 use kvstore::leader::quota::Quota;
 use kvstore::peer_identity::KnownPeers;
 use kvstore::service::{
-    ErrorKind, ForwardMessage, Host, Inspection, Machine, Operation, Report, Request, Requester,
-    Response, Routing, SendError, Service, ServiceError, ValueCheck,
+    AdmissionLimits, ErrorKind, ForwardMessage, Host, Inspection, Machine, Operation, Report,
+    Request, Requester, Response, Routing, SendError, Service, ServiceError, ServiceOptions,
+    ValueCheck,
 };
+use kvstore::store::command::CommandLimits;
+use kvstore::store::compression::Compression;
 use kvstore::store::{Leases, WriteResult};
 use kvstore::wire::admin::MemberChange;
 use kvstore::wire::response::LeaderHint;
@@ -52,9 +55,44 @@ pub(super) enum Waiter {
         is_delete: bool,
     },
     Alarm(AlarmRequest),
+    /// The client whose prefixes have quotas.
+    Tenant {
+        may_be_refused: bool,
+    },
     User(Box<UserRequest>),
     /// The membership change at this position among the operator's requests.
     MemberChange(usize),
+}
+
+/// The nonce of a process also selects its compression and its limits on writes.
+pub(super) fn service_options(nonce: u64) -> ServiceOptions {
+    ServiceOptions {
+        election_timeout: Duration::from_millis(super::server::TIMING.election_max_ms.into()),
+        limits: CommandLimits::default(),
+        nonce,
+        compression: match nonce % 3 {
+            0 => Compression::Always,
+            _ => Compression::IfWorthwhile,
+        },
+        admission: match nonce / 3 % 3 {
+            // One write at a time is in flight, and about five forwarded ones may wait.
+            0 => AdmissionLimits { window_bytes: 1..=1, queued_bytes_max: 24 << 10 },
+            _ => AdmissionLimits::default(),
+        },
+    }
+}
+
+impl Waiter {
+    /// Each kind of client has a connection of its own, and forwarded writes share three.
+    fn connection(&self) -> u32 {
+        match self {
+            Waiter::Forwarder(write, _) => (write % 3) as u32,
+            Waiter::Client(..) => 3,
+            Waiter::Holder(_) => 4,
+            Waiter::Filler { .. } => 5,
+            _ => 6,
+        }
+    }
 }
 
 impl Requester for Waiter {
@@ -208,10 +246,10 @@ impl World {
         timeout_micros: u64,
     ) -> Result<(), Broken> {
         self.trace.count_event();
-        let caller = self.default_caller();
+        let (caller, connection) = (self.default_caller(), waiter.connection());
         self.with_service(server, |service, host, now| {
             let deadline = now + Duration::from_micros(timeout_micros);
-            let request = Request { caller, deadline, routing, operation };
+            let request = Request { caller, connection, deadline, routing, operation };
             service.submit(host, now, waiter, request);
             service.before_turn(host, now);
         })
@@ -272,6 +310,9 @@ impl World {
             }
             Waiter::Filler { is_delete } => {
                 self.respond_to_filler(is_delete, result.as_ref().err())
+            }
+            Waiter::Tenant { may_be_refused } => {
+                self.respond_to_tenant(may_be_refused, result.as_ref().err())
             }
             Waiter::Alarm(request) => self.respond_to_alarm_operator(server, request, &result),
             Waiter::Forwarder(write, _) => self.respond_to_forwarder(server, write, result),

@@ -77,6 +77,7 @@ mod schedule;
 pub mod script;
 mod server;
 mod stored_values;
+mod tenant;
 mod trace;
 mod uploads;
 mod users;

@@ -211,10 +211,11 @@ impl Shrinking<'_> {
     /// Does without what goes wrong at all times, and with one client where that will do.
     fn calm(&mut self) {
         type Change = fn(&mut Script);
-        let changes: [Change; 14] = [
+        let changes: [Change; 15] = [
             |it| it.plan.store.holders = 0,
             |it| it.plan.store.forwards_every = super::plan::NEVER,
             |it| it.plan.store.has_alarms = false,
+            |it| it.plan.store.has_tenant = false,
             |it| it.plan.store.quota_bytes = super::plan::NEVER,
             |it| it.plan.store.users_every = super::plan::NEVER,
             |it| it.plan.store.member_changes_every = super::plan::NEVER,

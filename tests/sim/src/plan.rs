@@ -79,6 +79,8 @@ pub(super) struct StorePlan {
     pub(super) quota_bytes: u64,
     /// An operator raises and clears alarms.
     pub(super) has_alarms: bool,
+    /// A client writes to prefixes that have quotas.
+    pub(super) has_tenant: bool,
     /// The limits of the history are configured, but leaders must ignore them.
     pub(super) clients_compact: bool,
     /// The mean time between two requests of users.
@@ -119,6 +121,7 @@ impl StorePlan {
             forwards_every: rng.pick(&[NEVER, 20 * MILLISECOND, 80 * MILLISECOND]),
             quota_bytes: NEVER,
             has_alarms: false,
+            has_tenant: false,
             clients_compact: false,
             users_every: NEVER,
             member_changes_every: NEVER,
@@ -380,6 +383,7 @@ impl Plan {
         plan_alarms(&mut plan, rng);
         plan.values = super::stored_values::draw_options(rng);
         super::maintenance::plan_holds(&mut plan, rng);
+        super::tenant::plan_tenant(&mut plan, rng);
         plan.turn_off(allowed);
         plan
     }

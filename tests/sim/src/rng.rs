@@ -71,6 +71,8 @@ pub(super) enum Single {
     MemberOperator,
     /// A step of the operator who raises alarms, by its number.
     Alarm,
+    /// A step of the client whose prefixes have quotas, by its number.
+    Tenant,
 }
 
 impl RngStreams {

@@ -203,6 +203,7 @@ impl World {
                 .chain(self.checks.quota.named())
                 .chain(self.checks.values.named())
                 .chain([("alarm_refuses_a_write", self.checks.alarm_refusals)])
+                .chain([("prefix_quota_refuses_a_write", self.checks.prefix_refusals)])
                 .chain(self.checks.client_urls.named())
                 .chain(self.checks.reservations.named())
                 .chain(self.checks.auth.counts.named())

@@ -143,6 +143,7 @@ fn store_fields(store: &mut StorePlan) -> Vec<(&'static str, Field<'_>)> {
         ("forwards_every", Number(&mut store.forwards_every)),
         ("quota_bytes", Number(&mut store.quota_bytes)),
         ("has_alarms", Flag(&mut store.has_alarms)),
+        ("has_tenant", Flag(&mut store.has_tenant)),
         ("clients_compact", Flag(&mut store.clients_compact)),
         ("users_every", Number(&mut store.users_every)),
         ("member_changes_every", Number(&mut store.member_changes_every)),

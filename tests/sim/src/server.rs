@@ -10,9 +10,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use kvstore::leader::maintenance::Maintenance;
 use kvstore::peer_identity::{KnownPeers, LocalServer};
-use kvstore::service::{Service, ServiceOptions};
-use kvstore::store::command::CommandLimits;
-use kvstore::store::compression::Compression;
+use kvstore::service::Service;
 use kvstore::store::{FeatureLevel, Store, View};
 use kvstore::wire::handshake::Timing;
 use raft::bootstrap::{
@@ -220,15 +218,7 @@ impl Process {
             jobs_begun: 0,
             flush_planned: false,
             wake_at: None,
-            service: Service::new(ServiceOptions {
-                election_timeout: Duration::from_millis(TIMING.election_max_ms.into()),
-                limits: CommandLimits::default(),
-                nonce,
-                compression: match nonce % 3 {
-                    0 => Compression::Always,
-                    _ => Compression::IfWorthwhile,
-                },
-            }),
+            service: Service::new(super::host::service_options(nonce)),
             reads_answered: 0,
             scans: BTreeMap::new(),
             orders: BTreeMap::new(),

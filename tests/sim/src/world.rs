@@ -239,6 +239,7 @@ impl World {
             }
             Happening::Filler(burst) => self.on_filler(burst),
             Happening::AlarmOperator(step) => self.on_alarm_operator(step),
+            Happening::Tenant(step) => self.on_tenant(step),
             Happening::Forwarder => self.on_forwarder(),
             Happening::User => self.on_user(),
             Happening::UserRetry(request) => self.retry_as_user(request),

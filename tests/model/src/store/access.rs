@@ -257,6 +257,7 @@ pub fn rights_of(body: &EncodedBody<'_>, reads: &[Keys]) -> Option<Vec<Right>> {
             Extension::Auth(AuthChange::AddToken(..)) => rights.push(Right::Server),
             Extension::Auth(_)
             | Extension::Compact(_)
+            | Extension::Quota(_)
             | Extension::RaiseAlarm(_)
             | Extension::ClearAlarm(_) => rights.push(Right::Root),
             _ => return None,

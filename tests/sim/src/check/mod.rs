@@ -36,7 +36,7 @@ use std::fmt;
 use model::Mismatch;
 
 /// The names of all invariants.
-pub const INVARIANTS: [&str; 95] = [
+pub const INVARIANTS: [&str; 97] = [
     "a checkpoint keeps the TTL",
     "a command has the model's verdict",
     "a contender gets its lock",
@@ -77,6 +77,8 @@ pub const INVARIANTS: [&str; 95] = [
     "a session has one owner",
     "a session knows what is open",
     "a snapshot has the version of its level",
+    "a prefix stays within its quota",
+    "a quota refuses only the growth of its prefix",
     "a sound disk serves",
     "a sound disk starts",
     "a transaction has one revision",

@@ -1,7 +1,7 @@
 // Command kubernetes tests kube-apiserver and kube-controller-manager on three servers of each
 // target, with and without the watch cache. With -kubeadm it tests the certificates of kubeadm.
 // With -scenario it tests kubeadm's static Pods, or the migration from etcd, on three nodes,
-// or a restore from a continuous backup.
+// a restore from a continuous backup, or the quota of a prefix.
 package main
 
 import (
@@ -24,7 +24,7 @@ var (
 	quick   = flag.Bool("quick", false, "use fewer objects, and do not limit the write pause")
 	kubeadm = flag.Bool("kubeadm", false, "use mutual TLS with kubeadm's certificates")
 
-	scenario = flag.String("scenario", "", "backup, or manifest or migration (see kubernetes/nodes.sh)")
+	scenario = flag.String("scenario", "", "backup, quota, or manifest or migration (see kubernetes/nodes.sh)")
 	ballast  = flag.Int("ballast-mb", 0, "megabytes of other keys for the migration")
 	seed     = flag.Uint64("seed", 1, "seed for -prepare; 0 prepares all members, and damages nothing")
 	kubelet  = flag.String("kubelet", "", "run the static Pods of the node with this directory")
@@ -80,9 +80,10 @@ func main() {
 		if err := runSite("etcd to kvctl and back", cluster.Etcd, migrationChecks); err != nil {
 			log.Fatal(err)
 		}
-	case *scenario == "backup":
-		result, err := backupVariant.run(cluster.Kvctl)
-		summary.Printf("%s: %s", backupVariant.name, result)
+	case *scenario == "backup" || *scenario == "quota":
+		chosen := map[string]variant{"backup": backupVariant, "quota": quotaVariant}[*scenario]
+		result, err := chosen.run(cluster.Kvctl)
+		summary.Printf("%s: %s", chosen.name, result)
 		if err != nil {
 			log.Fatal(err)
 		}
