@@ -182,5 +182,18 @@ fn the_audit_log_names_authors_and_has_no_secrets() {
 
     let log = cluster.sh(&format!("{ROOT} log")).expect_code(0).stdout;
     let denied = Vec::from_iter(log.lines().filter(|line| line.contains("[denied]")));
-    assert!(denied.len() == 1 && denied[0].contains("other"), "{log}");
+    assert!(denied.len() == 1 && denied[0].contains("other   [by ana]"), "{log}");
+}
+
+#[test]
+fn a_rest_watch_is_not_a_slow_request() {
+    let cluster = with_quotas(1, "");
+    let mut watch = Gateway::of(cluster.server("s1")).send("GET", "/v1/watch?prefix=w/", "", "");
+    assert_eq!(watch.status(), 200);
+    // Its first read is recorded although the watch has not ended.
+    eventually("the read to be recorded", LIMIT, || {
+        let top = cluster.sh("kvctl top --long -o json").expect_code(0).json();
+        let is_it = |row: &Value| row["operation"] == "list" && row["prefix"] == "w/";
+        top["requests"].as_array()?.iter().any(is_it).then_some(())
+    });
 }

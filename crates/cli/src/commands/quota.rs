@@ -21,6 +21,13 @@ pub(super) async fn run(context: &CommandContext, command: QuotaCommand) -> Resu
     };
     let quotas = context.client().quotas(Some(&change)).await?;
     let status = quotas.into_iter().find(|status| status.quota.prefix == change.prefix());
+    match &status {
+        Some(status) if status.keys == 0 => context.note("no key has this prefix yet"),
+        Some(status) if status.percent_used() >= 100 => {
+            context.warn("the prefix is full already; its keys are kept");
+        }
+        _ => {}
+    }
     context.confirm(&Changed(change, status))
 }
 
@@ -90,7 +97,12 @@ impl Answer for Changed {
         let prefix = label(self.0.prefix());
         let Some(status) = &self.1 else { return writeln!(out, "quota of {prefix} removed") };
         let (keys, bytes) = amounts(status);
-        writeln!(out, "quota of {prefix} set; it has {keys} keys and {bytes}")
+        let unlimited = match (status.quota.keys_max, status.quota.bytes_max) {
+            (None, _) => "; the number of keys is not limited",
+            (_, None) => "; the size is not limited",
+            _ => "",
+        };
+        writeln!(out, "quota of {prefix} set; it has {keys} keys and {bytes}{unlimited}")
     }
 
     fn json(&self) -> Value {

@@ -37,6 +37,8 @@ const LOAD: &[Column] = &[
     ("max", |row| latency(row, "max_us")),
     ("failed", |row| number(row, "failures").to_string()),
 ];
+/// The table with the most texts has fewer numbers, so that it fits in 80 columns.
+const RATES: &[Column] = LOAD.split_at(2).0;
 const SLOW: &[Column] =
     &[("slow", |row| latency(row, "took_us")), ("bytes", |row| size(number(row, "bytes")))];
 const WATCHES: &[Column] = &[("watches", |row| number(row, "count").to_string())];
@@ -47,7 +49,7 @@ const SECTIONS: [(&str, &[Column], &[Column]); 7] = [
     ("users", LOAD, &[USER]),
     ("addresses", LOAD, &[ADDRESS]),
     ("prefixes", LOAD, &[PREFIX]),
-    ("requests", LOAD, &[USER, ADDRESS, OPERATION, PREFIX]),
+    ("requests", RATES, &[USER, ADDRESS, OPERATION, PREFIX]),
     (
         "slow",
         SLOW,
@@ -155,7 +157,11 @@ impl Top {
             let rows = list(summary, name);
             if !rows.is_empty() {
                 lines.push(String::new());
-                lines.extend(table(rows.get(..rows_max).unwrap_or(rows), numbers, texts));
+                let mut table = table(rows.get(..rows_max).unwrap_or(rows), numbers, texts);
+                if let Some(heading) = table.first_mut().filter(|_| rows.len() > rows_max) {
+                    *heading += &format!(" ({rows_max} of {})", rows.len());
+                }
+                lines.extend(table);
             }
         }
         lines
@@ -175,6 +181,7 @@ impl Top {
         }
         if lines.len() >= height {
             lines.retain(|line| !line.is_empty());
+            lines.truncate(height.max(2) - 1);
         }
         lines.iter().map(|line| String::from_iter(line.chars().take(width)) + "\n").collect()
     }

@@ -79,7 +79,7 @@ impl Translation {
             document.set_from("wal-dir", "dir", directory);
         }
         Tuning { settings: &settings, document: &mut document, warnings }.write()?;
-        write_audit(&mut document);
+        write_audit(&mut document, &cluster.id);
         let has_tls =
             tls::write(&settings, (clients.flag_with_tls(), &peers), &mut document, warnings)?;
         let args = ServeArgs {
@@ -164,11 +164,11 @@ fn warn_of_unused(settings: &Settings, cluster: &Cluster, warnings: &mut Vec<Str
 }
 
 /// etcd has no audit log, and would refuse a flag for one.
-fn write_audit(document: &mut Document) {
+fn write_audit(document: &mut Document, id: &str) {
     let variable = |name| Some(variables::set(name)?.to_string_lossy().into_owned());
     let Some(file) = variable("KVCTL_AUDIT_FILE") else { return };
     document.table("[audit]");
-    document.set("file", file.as_str());
+    document.set("file", file.replace("{id}", id).as_str());
     variable("KVCTL_AUDIT_SIZE").into_iter().for_each(|size| document.set("size", size.as_str()));
     if let Some(prefixes) = variable("KVCTL_AUDIT_READ_PREFIXES") {
         document.set("read_prefixes", Vec::from_iter(prefixes.split(',').map(String::from)));

@@ -46,6 +46,8 @@ pub(super) async fn watch(context: Context) -> Result<Response<ResponseBody>, Er
 
     // A start that is compacted or in the future must fail before the status is sent.
     let view = context.read(&keys, (Consistency::Linearizable, FeatureLevel::HISTORY)).await?;
+    // The read must not count as a request that lasts as long as the watch.
+    drop(context.read.take());
     let start = start.unwrap_or(EventId::before(Revision(view.revision().0 + 1)));
     let from = HistoryPosition::start_of(start.revision);
     view.select_changes(&keys, Some(from), PageBudget { steps: 0, bytes: 0 }).map(drop)?;

@@ -9,7 +9,9 @@ use crate::service::{
     ServiceError,
 };
 use crate::store::nested::{NestedTxn, Step};
-use crate::store::{Keys, LeaseId, LogCommand, Mutation, Revision, WriteError, WriteOutcome};
+use crate::store::{
+    Keys, LeaseId, LogCommand, Mutation, Revision, SetLease, WriteError, WriteOutcome,
+};
 use crate::wire::lease::LeaseSubject;
 
 /// A request that has ended.
@@ -165,7 +167,11 @@ impl Subject {
         let only_verb =
             keys.first().map(|it| it.0).filter(|it| keys.iter().all(|key| key.0 == *it));
         keys.extend(reads);
-        Subject { keys, ..Subject::write(only_verb.unwrap_or("txn")) }
+        let lease = txn.steps().find_map(|step| match step {
+            Step::Put { lease: SetLease::Existing(id), .. } => Some(*id),
+            _ => None,
+        });
+        Subject { keys, lease, ..Subject::write(only_verb.unwrap_or("txn")) }
     }
 }
 
@@ -203,7 +209,8 @@ impl Outcome {
 
     /// Whether the caller is no user, or lacks a permission.
     pub(crate) fn is_denial(&self) -> bool {
-        matches!(self, Outcome::Failed(it) if matches!(it.kind, ErrorKind::Auth(it) if it.is_denial()))
+        let Outcome::Failed(error) = self else { return false };
+        matches!(error.kind, ErrorKind::Auth(it) if it.is_denial())
     }
 
     /// Whether the client was only told to use the leader.

@@ -96,6 +96,13 @@ impl Recorder {
         self.audit.get().map_or(0, AuditLog::lost_lines)
     }
 
+    /// The warning while the audit log cannot be written.
+    pub(crate) fn audit_problem(&self) -> Option<String> {
+        let text =
+            "the audit log cannot be written, and loses lines; this server's log has the cause";
+        self.audit.get()?.is_failing().then(|| text.to_owned())
+    }
+
     pub(crate) fn set_auth(&self, auth: Arc<Auth>) {
         *locked(&self.auth) = auth;
     }

@@ -156,6 +156,7 @@ fn lines_that_cannot_be_written_are_counted_in_the_audit_log() {
     while client.recorder().lost_audit_lines() < 3 {
         client.recorder().flush_audit();
     }
+    assert!(client.recorder().audit_problem().is_some());
     std::fs::create_dir(&folder).unwrap();
     let lines = lines_with(&directory, "lost");
     assert_eq!((lines.len(), &lines[0]["lines"]), (1, &3.into()));

@@ -3,6 +3,7 @@
 use bytes::Bytes;
 use raft::node::{Configuration, EntryKind, Index};
 
+use crate::escape::visible;
 use crate::server::events::members::Members;
 use crate::server::local::LocalMember;
 use crate::service::{ErrorKind, Machine, ServiceError};
@@ -50,6 +51,7 @@ pub(super) fn log_entries(
         };
         text.truncate(text.floor_char_boundary(LOG_TEXT_BYTES_MAX));
         if let (EntryKind::Command, Some(machine)) = (entry.kind, running.replica().machine()) {
+            text += &author(machine, payload).unwrap_or_default();
             text += denial_mark(machine, entry.index, payload);
         }
         LogEntry { index: entry.index.0, term: entry.term.0, kind, text }
@@ -64,6 +66,14 @@ pub(super) fn log_entries(
         commit: status.commit.0,
         entries: entries.take_while(fits).collect(),
     })
+}
+
+/// A command names its user by a login or a token, so the name is unknown once that has ended.
+fn author(machine: &Machine, command: &Bytes) -> Option<String> {
+    let name_of =
+        |it: &LogCommand<'_>| machine.store().auth().name_of(&it.envelope.as_ref()?.caller);
+    let name = LogCommand::with_entry(command, name_of).ok()??;
+    Some(format!("   [by {}]", visible(name.as_bytes())))
 }
 
 /// A command is authorized only when it is applied, so the log also has those that were denied. A

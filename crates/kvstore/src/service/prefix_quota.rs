@@ -11,9 +11,10 @@ use super::host::Host;
 use super::request::{Operation, Requester};
 use super::state::Service;
 use super::table::Origin;
+use crate::config::format_size;
 use crate::store::Keys;
 use crate::store::auth::Need;
-use crate::store::prefix_quota::Growth;
+use crate::store::prefix_quota::{Growth, Limit};
 
 #[inline]
 pub(super) fn has_prefix_quotas(host: &impl Host) -> bool {
@@ -41,7 +42,7 @@ impl<R: Requester> Service<R> {
         let exceeded = |(prefix, growth): &(Bytes, Growth)| {
             let status = store.quotas().iter().find(|status| status.quota.prefix == prefix)?;
             let in_flight = self.table.prefixes.total(prefix);
-            Some(refusal(prefix, &status.exceeded_limit(in_flight, *growth)?))
+            Some(refusal(prefix, status.exceeded_limit(in_flight, *growth)?))
         };
         let error = match &growth {
             Some(growth) => growth.iter().find_map(exceeded),
@@ -72,7 +73,11 @@ impl<R: Requester> Service<R> {
 }
 
 #[cold]
-fn refusal(prefix: &Bytes, limit: &str) -> ServiceError {
+fn refusal(prefix: &Bytes, limit: Limit) -> ServiceError {
+    let limit = match limit {
+        Limit::Bytes(bytes) => format_size(bytes),
+        Limit::Keys(keys) => format!("{keys} keys"),
+    };
     let message = format!(
         "the write exceeds the quota of the prefix {} ({limit})\ndelete keys with that prefix, or \
          raise its quota; see `kvctl quota list`",

@@ -50,6 +50,7 @@ struct Queue {
     unreported: u64,
     lost: u64,
     is_writing: bool,
+    is_failing: bool,
     is_closed: bool,
 }
 
@@ -112,6 +113,10 @@ impl AuditLog {
         self.shared.lock().lost
     }
 
+    pub(super) fn is_failing(&self) -> bool {
+        self.shared.lock().is_failing
+    }
+
     pub(super) fn flush(&self) {
         drop(self.shared.wait(FLUSH_TIMEOUT, |queue| queue.is_writing || !queue.lines.is_empty()));
     }
@@ -148,7 +153,7 @@ fn write_lines(shared: &Shared, mut writer: Writer, server: &str, on_error: impl
         let mut queue = shared.lock();
         queue.unreported += unreported;
         queue.lost += lost;
-        queue.is_writing = false;
+        (queue.is_writing, queue.is_failing) = (false, is_failing);
         shared.changed.notify_all();
     }
 }

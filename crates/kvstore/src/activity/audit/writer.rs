@@ -14,7 +14,7 @@ pub(super) struct Writer {
 impl Writer {
     /// Checks that the file can be opened. Both files together get at most `bytes_max` bytes.
     pub(super) fn open(path: &Path, bytes_max: u64) -> io::Result<Writer> {
-        path.parent().map_or(Ok(()), fs::create_dir_all)?;
+        path.parent().filter(|it| !it.exists()).map_or(Ok(()), fs::create_dir_all)?;
         let writer = Writer { path: path.to_owned(), file_bytes_max: bytes_max / 2 };
         writer.file().map(|_| writer)
     }

@@ -32,6 +32,7 @@ impl Server {
         texts.extend(self.comparison.warning(local));
         texts.extend(alarm_problem(local));
         texts.extend(prefix_quota_problem(local));
+        texts.extend(self.recorder.audit_problem());
         texts.extend(security_warnings(local, self.tls.as_deref()));
         texts.extend(oversized_revision(local, self.maintenance.history_config()));
         texts.extend(self.warnings.other_cluster());

@@ -19,6 +19,13 @@ pub(crate) struct Growth {
     pub(crate) keys: u64,
 }
 
+/// One of the limits of a quota.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Limit {
+    Bytes(u64),
+    Keys(u64),
+}
+
 /// What a write adds to each prefix.
 pub(crate) type PrefixGrowth = Vec<(Bytes, Growth)>;
 
@@ -27,10 +34,10 @@ type Lengths<'a> = BTreeMap<&'a [u8], Option<usize>>;
 
 impl QuotaStatus {
     /// The limit that `growth` would exceed, after the writes in flight have added `in_flight`.
-    pub(crate) fn exceeded_limit(&self, in_flight: Growth, growth: Growth) -> Option<String> {
+    pub(crate) fn exceeded_limit(&self, in_flight: Growth, growth: Growth) -> Option<Limit> {
         let keys = self.keys + in_flight.keys + growth.keys;
         if let Some(keys_max) = self.quota.keys_max.filter(|max| growth.keys > 0 && keys > *max) {
-            return Some(format!("{keys_max} keys"));
+            return Some(Limit::Keys(keys_max));
         }
         let bytes_max = self.quota.bytes_max.filter(|_| growth.bytes > 0)?;
         // An operator may set a quota below what the prefix uses, and then start to delete.
@@ -38,7 +45,7 @@ impl QuotaStatus {
             true => bytes_max.max(self.bytes_when_set).saturating_add(self.keys * GRACE_BYTES),
             false => bytes_max,
         };
-        (self.bytes + in_flight.bytes + growth.bytes > limit).then(|| format!("{bytes_max} bytes"))
+        (self.bytes + in_flight.bytes + growth.bytes > limit).then_some(Limit::Bytes(bytes_max))
     }
 }
 
