@@ -117,6 +117,24 @@ fn concurrent_writes_do_not_exceed_a_quota() {
 }
 
 #[test]
+fn transactions_that_delete_the_same_key_get_its_space_only_once() {
+    let cluster = with_quotas(1, "");
+    let gateway = Gateway::of(cluster.server("s1"));
+    cluster.sh("kvctl quota set a/ --keys 1").expect_code(0);
+    for _ in 0..5 {
+        cluster.sh("kvctl del --prefix a/ --yes; kvctl set a/job v").expect_code(0);
+        let claim = |number: u32| {
+            let delete = json!({ "request_delete_range": { "key": base64("a/job") } });
+            let put = json!({ "request_put": { "key": base64(format!("a/{number}")) } });
+            gateway.send("POST", "/v3/kv/txn", "", &json!({ "success": [delete, put] }).to_string())
+        };
+        let claims = Vec::from_iter((0..40).map(claim));
+        let statuses = claims.into_iter().map(|claim| claim.finish().0);
+        assert_eq!(statuses.filter(|status| *status == 200).count(), 1);
+    }
+}
+
+#[test]
 fn a_quota_covers_a_request_that_is_uploaded_in_parts() {
     let cluster = with_quotas(3, "[http]\nrequest_size = \"10MiB\"\n");
     let follower = Gateway::of(cluster.server(&cluster.follower()));
@@ -125,6 +143,16 @@ fn a_quota_covers_a_request_that_is_uploaded_in_parts() {
     let (status, body) = put(follower, "a/2", 3 << 20);
     assert!(status == 429 && body.contains("quota of the prefix a/"), "{status} {body}");
     assert_eq!(put(follower, "b/2", 3 << 20).0, 200);
+
+    // A user without permission learns nothing of the quota.
+    enable_auth(&cluster);
+    let login = json!({ "name": "ana", "password": "ana-secret" });
+    let token = follower.call("/v3/auth/authenticate", &login)["token"].clone();
+    let header = format!("Authorization: {}\r\n", token.as_str().unwrap());
+    let request = json!({ "key": base64("a/2"), "value": base64("v".repeat(3 << 20)) });
+    let (status, body) =
+        follower.send("POST", "/v3/kv/put", &header, &request.to_string()).finish();
+    assert_eq!(status, 403, "{body}");
 }
 
 #[test]
@@ -155,7 +183,8 @@ fn the_audit_log_names_authors_and_has_no_secrets() {
     let requests = format!(
         "{ANA} set app/a value-secret && {ANA} get app/a && {ANA} get --prefix app/ && \
          {ANA} del app/a && ! {ANA} del other && ! kvctl --user ana:wrong-secret get app/a && \
-         {ROOT} quota set app/ --keys 5"
+         {ANA} txn --text 'if version(app/private/a) = 0 then get app/b' && \
+         ! {ANA} user grant-role ana root && {ROOT} quota set app/ --keys 5"
     );
     cluster.sh(&requests).expect_code(0);
     let text = eventually("the last line", LIMIT, || {
@@ -177,6 +206,8 @@ fn the_audit_log_names_authors_and_has_no_secrets() {
         "delete app/a ok",
         "delete other denied",
         "login - denied",
+        "get app/b ok",
+        "auth - denied",
     ];
     assert_eq!(Vec::from_iter(of_ana), expected, "{text}");
 

@@ -6,11 +6,11 @@
 
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::sync::atomic::AtomicU32;
 use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicBool, AtomicU32};
 use std::time::Duration;
 
-use super::description::{Description, Outcome, Subject};
+use super::description::{BACKUP, Description, Outcome, Subject};
 use super::recorder::Recorder;
 use crate::service::{Caller, Operation, Response, Scope, ServiceError};
 
@@ -46,6 +46,8 @@ struct Connection {
     /// The current second, and the number of its requests. Only one worker uses a connection.
     second: AtomicU32,
     count: AtomicU32,
+    /// Whether the audit log has a line for its continuous backup.
+    has_backed_up: AtomicBool,
 }
 
 impl Client {
@@ -58,6 +60,7 @@ impl Client {
             exact_from_us: if recorder.is_audited() { 0 } else { recorder.slow_us() },
             second: AtomicU32::new(0),
             count: AtomicU32::new(0),
+            has_backed_up: AtomicBool::new(false),
         }))
     }
 
@@ -87,7 +90,10 @@ impl Client {
     }
 
     /// Records a request that stands for `weight` requests.
-    pub(crate) fn record(&self, caller: &Caller, description: Description, weight: u32) {
+    pub(crate) fn record(&self, caller: &Caller, mut description: Description, weight: u32) {
+        if let (BACKUP, Outcome::Ok(_)) = (description.subject.operation, &description.outcome) {
+            description.subject.is_audited = !self.0.has_backed_up.swap(true, Relaxed);
+        }
         self.0.recorder.record((caller, self.0.address), description, weight);
     }
 
@@ -191,7 +197,8 @@ impl Drop for InFlight {
         let recorder = self.client.recorder();
         let now_us = recorder.now_us();
         let took_us = now_us.wrapping_sub(self.began_us);
-        let is_routine = matches!(self.outcome, Outcome::Ok(_) | Outcome::Unchanged);
+        let is_routine =
+            matches!(self.outcome, Outcome::Ok(_) | Outcome::Granted(_) | Outcome::Unchanged);
         let weight = match &self.what {
             What::Operation(operation) if is_auxiliary(&self.caller, operation) => {
                 u32::from(self.outcome.is_denial() || took_us >= recorder.slow_us())

@@ -9,10 +9,15 @@ use crate::service::{
     ServiceError,
 };
 use crate::store::nested::{NestedTxn, Step};
+use crate::store::txn::{Transaction, TxnOperation};
 use crate::store::{
     Keys, LeaseId, LogCommand, Mutation, Revision, SetLease, WriteError, WriteOutcome,
 };
+use crate::wire::auth::AuthRequest;
 use crate::wire::lease::LeaseSubject;
+
+/// The operation with which a continuous backup reads the log, several times a second.
+pub(super) const BACKUP: &str = "backup";
 
 /// A request that has ended.
 #[derive(Debug)]
@@ -45,6 +50,8 @@ pub(crate) struct Subject {
 pub(crate) enum Outcome {
     /// It succeeded. A change of keys has its revision.
     Ok(Option<Revision>),
+    /// It has granted this lease.
+    Granted(LeaseId),
     /// It is a write that has changed nothing, for example because its condition did not hold.
     Unchanged,
     Failed(ServiceError),
@@ -79,6 +86,19 @@ impl Subject {
         Subject { keys, ..Subject::new(operation, RequestType::Read, false) }
     }
 
+    /// A transaction of the binary protocol that only reads.
+    pub(crate) fn of_read_txn(txn: &Transaction) -> Subject {
+        let read = txn.then.iter().chain(&txn.otherwise).map(TxnOperation::keys);
+        let mut subject = Subject::read("get", read);
+        subject.keys.extend(txn.comparisons.iter().map(|it| ("compare", it.keys.clone())));
+        subject
+    }
+
+    /// A request about users or roles that has failed before it became a command.
+    pub(crate) fn of_auth(request: &AuthRequest) -> Subject {
+        Subject::admin("auth").with_detail(format!("{request:?}"))
+    }
+
     pub(crate) fn of(operation: &Operation) -> Subject {
         match operation {
             Operation::Read { scope: Scope::Keys(keys), .. } => {
@@ -104,8 +124,7 @@ impl Subject {
         let member = |detail: String| Subject::admin("member").with_detail(detail);
         match admin {
             Admin::Inspect(Inspection::Log { .. }) => Subject::admin("log"),
-            // A continuous backup makes this request several times a second.
-            Admin::Inspect(Inspection::Feed { .. }) => report("backup"),
+            Admin::Inspect(Inspection::Feed { .. }) => Subject::admin(BACKUP),
             Admin::Inspect(_) | Admin::Cluster(_) => report("status"),
             Admin::Snapshot(_) => Subject::admin("snapshot"),
             Admin::Purge => Subject::admin("defrag"),
@@ -167,6 +186,10 @@ impl Subject {
         let only_verb =
             keys.first().map(|it| it.0).filter(|it| keys.iter().all(|key| key.0 == *it));
         keys.extend(reads);
+        // A comparison reveals something of its keys. Most are on the key that is written.
+        let first = keys.first().map(|(_, keys)| keys.clone());
+        let compared = txn.conditions().filter(|it| Some(&it.keys) != first.as_ref());
+        keys.extend(compared.map(|it| ("compare", it.keys.clone())));
         let lease = txn.steps().find_map(|step| match step {
             Step::Put { lease: SetLease::Existing(id), .. } => Some(*id),
             _ => None,
@@ -191,6 +214,7 @@ impl Outcome {
                 WriteOutcome::Revoked(revision, keys) => {
                     Outcome::Ok((keys > 0).then_some(revision))
                 }
+                WriteOutcome::Granted(lease) => Outcome::Granted(lease),
                 WriteOutcome::ConditionFailed(..) => Outcome::Unchanged,
                 _ => Outcome::Ok(None),
             },
@@ -222,7 +246,7 @@ impl Outcome {
     /// Its name in reports and in the audit log.
     pub(crate) fn name(&self) -> &'static str {
         match self {
-            Outcome::Ok(_) => "ok",
+            Outcome::Ok(_) | Outcome::Granted(_) => "ok",
             Outcome::Unchanged => "unchanged",
             Outcome::Failed(_) if self.is_denial() => "denied",
             Outcome::Failed(error) if error.effect == Effect::NotApplied => "refused",

@@ -9,9 +9,10 @@ use serde_json::Value;
 use super::tables::{RowKey, Tables, prefix_of};
 use super::{AuditLog, Client, Description, Outcome, Recorder, Subject};
 use crate::config::AuditConfig;
-use crate::service::Caller;
+use crate::service::{Caller, ErrorKind, ServiceError};
+use crate::store::auth::AuthError;
 use crate::store::command::{Command, Operation};
-use crate::store::{Condition, LeaseId};
+use crate::store::{Condition, Keys, LeaseId};
 use crate::wire::activity::{Activity, ITEMS_MAX, Load, OTHERS};
 
 fn recorder() -> Arc<Recorder> {
@@ -160,4 +161,31 @@ fn lines_that_cannot_be_written_are_counted_in_the_audit_log() {
     std::fs::create_dir(&folder).unwrap();
     let lines = lines_with(&directory, "lost");
     assert_eq!((lines.len(), &lines[0]["lines"]), (1, &3.into()));
+}
+
+#[test]
+fn a_large_request_hides_no_key_and_a_denied_one_takes_little_space() {
+    let directory = tempfile::tempdir().unwrap();
+    let client = audited(&directory, 1 << 30);
+    let large = |outcome| {
+        let mut description = Description { outcome, ..put(b"first", 1) };
+        let filler = ("delete", Keys::Key(vec![1; 1024].into()));
+        description.subject.keys.extend(std::iter::repeat_n(filler, 100));
+        description.subject.keys.push(("delete", Keys::Key("victim".into())));
+        description
+    };
+    let denied = ServiceError::not_applied(ErrorKind::Auth(AuthError::InvalidLogin), "denied");
+    for _ in 0..1000 {
+        client.record(&Caller::Anonymous, large(Outcome::Failed(denied.clone())), 1);
+    }
+    client.record(&Caller::Anonymous, large(Outcome::Ok(None)), 1);
+    let lines = lines_with(&directory, "victim");
+    let with = |result: &str| Vec::from_iter(lines.iter().filter(|it| it["result"] == result));
+    assert!(with("denied").iter().all(|line| line["omitted_keys"] == 101));
+    assert!(with("denied").len() < 1000);
+    assert_eq!(with("denied").len() as u64 + client.recorder().lost_audit_lines(), 1000);
+    assert_eq!(
+        with("ok").iter().map(|it| it["keys"].as_array().unwrap().len()).sum::<usize>(),
+        102
+    );
 }

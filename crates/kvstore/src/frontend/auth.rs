@@ -6,7 +6,7 @@ use std::time::Duration;
 use raft::node::Term;
 use tokio::task::spawn_blocking;
 
-use super::handle::Handle;
+use super::handle::{Handle, into_view};
 use super::passwords::check_hash;
 use super::tokens::{Login, Token};
 use crate::activity::{InFlight, Subject};
@@ -105,8 +105,14 @@ impl Handle {
         let deadline = self.now() + timeout;
         // A change is authorized when it is applied. This check keeps other callers from making the
         // server hash passwords.
-        let (view, term, revision) =
-            self.read_auth(caller.clone(), scope_of(&request), timeout).await?;
+        let (consistency, level) = (Consistency::Linearizable, FeatureLevel::BASE);
+        let read = Operation::Read { consistency, level, scope: scope_of(&request) };
+        let checked = self.call_unrecorded(caller.clone(), read, (self.now(), timeout)).await;
+        let checked = checked.inspect_err(|error| {
+            InFlight::of(self.client(), &caller, Subject::of_auth(&request))
+                .set_outcome(Some(error));
+        })?;
+        let (term, revision, view) = (checked.term, checked.revision, into_view(checked)?);
         let (auth, mut response) = (Arc::clone(view.auth()), AuthResponse::Done);
         drop(view);
         let hash =

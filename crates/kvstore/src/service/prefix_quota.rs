@@ -37,7 +37,7 @@ impl<R: Requester> Service<R> {
         let Some(command) = proposal.decode() else { return Ok(()) };
         let growth = match proposal.is_large {
             true => proposal.checked_growth.as_deref().cloned(),
-            false => store.prefix_growth(&command.mutation),
+            false => store.prefix_growth(&pending.request.caller, &command.mutation),
         };
         let exceeded = |(prefix, growth): &(Bytes, Growth)| {
             let status = store.quotas().iter().find(|status| status.quota.prefix == prefix)?;

@@ -20,8 +20,8 @@ impl PrefixReservations {
             return;
         }
         for (prefix, growth) in self.by_request.remove(&key).unwrap_or_default() {
-            let Growth { bytes, keys } = self.totals.remove(&prefix).unwrap_or(growth);
-            let left = Growth { bytes: bytes - growth.bytes, keys: keys - growth.keys };
+            let total = self.totals.remove(&prefix).unwrap_or(growth);
+            let left = total.combine(growth, u64::saturating_sub);
             self.totals.extend((left != Growth::default()).then_some((prefix, left)));
         }
     }
@@ -34,8 +34,7 @@ impl PrefixReservations {
     pub(super) fn reserve(&mut self, key: usize, reserved: PrefixGrowth) {
         for (prefix, growth) in &reserved {
             let total = self.totals.entry(prefix.clone()).or_default();
-            total.bytes += growth.bytes;
-            total.keys += growth.keys;
+            *total = total.combine(*growth, u64::saturating_add);
         }
         self.by_request.extend((!reserved.is_empty()).then_some((key, reserved)));
     }

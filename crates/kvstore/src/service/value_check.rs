@@ -29,7 +29,9 @@ impl ValueCheck {
         let loaded = self.proposal.decode().map_or(Ok(None), |command| {
             self.store.load_compared(&self.caller, &command.mutation, self.cached, is_wanted)?;
             let has_quotas = self.proposal.is_large && !self.store.quotas().is_empty();
-            Ok(has_quotas.then(|| self.store.prefix_growth(&command.mutation)).flatten())
+            Ok(has_quotas
+                .then(|| self.store.prefix_growth(&self.caller, &command.mutation))
+                .flatten())
         });
         self.result.upgrade().inspect(|result| _ = result.set(loaded));
     }

@@ -7,43 +7,61 @@ use serde_json::{Map, Value, json};
 use crate::activity::description::{Description, Outcome};
 use crate::activity::holders::Identity;
 use crate::clock;
+use crate::service::Effect;
 use crate::store::Keys;
 
-/// A line has this much of a key, and this much of all keys.
+/// A line has this much of a key or of an administrative request's arguments, and about this much of
+/// all keys.
 const KEY_BYTES_MAX: usize = 1024;
 const KEYS_BYTES_MAX: usize = 64 << 10;
 
 /// What a key takes in a line besides its bytes.
 const KEY_OVERHEAD_BYTES: usize = 32;
 
-pub(super) fn request(server: &str, (user, address): &Identity, request: &Description) -> String {
+/// A request with many keys gets several lines, so that it cannot hide one of them. A request that
+/// was not applied names only its first key, so that it cannot fill the log.
+pub(super) fn request(server: &str, identity: &Identity, request: &Description) -> Vec<String> {
+    let (fields, all) = (fields(server, identity, request), &request.subject.keys);
+    let is_rejected =
+        matches!(&request.outcome, Outcome::Failed(it) if it.effect == Effect::NotApplied);
+    let shown = all.get(..1).filter(|_| is_rejected).unwrap_or(all);
+    let mut bytes = 0;
+    let fits = |_: &(&str, Keys), (_, keys): &(&str, Keys)| {
+        bytes += keys.bytes().min(2 * KEY_BYTES_MAX) + KEY_OVERHEAD_BYTES;
+        bytes *= usize::from(bytes <= KEYS_BYTES_MAX);
+        bytes > 0
+    };
+    let lines = shown.chunk_by(fits).enumerate().map(|(number, part)| {
+        let mut line = fields.clone();
+        line.insert("keys".into(), part.iter().map(|(verb, keys)| keys_json(verb, keys)).collect());
+        line.extend((number > 0).then(|| ("continued".to_owned(), true.into())));
+        let omitted = all.len() - shown.len();
+        line.extend((omitted > 0).then(|| ("omitted_keys".to_owned(), omitted.into())));
+        finish(line)
+    });
+    if shown.is_empty() { vec![finish(fields)] } else { lines.collect() }
+}
+
+fn fields(server: &str, (user, address): &Identity, request: &Description) -> Map<String, Value> {
     let Description { subject, outcome, bytes, took_us, .. } = request;
     let mut line = head(server, subject.operation);
     let mut add = |name: &str, value: Value| drop(line.insert(name.to_owned(), value));
     add("user", json!(Some(user).filter(|user| !user.is_empty())));
     add("address", json!(address.map(|address| address.to_string())));
     add("result", outcome.name().into());
+    subject.lease.iter().for_each(|lease| add("lease", lease.to_string().into()));
     match outcome {
         Outcome::Ok(Some(revision)) => add("revision", revision.0.into()),
+        Outcome::Granted(lease) => add("lease", lease.to_string().into()),
         Outcome::Failed(error) => add("error", error.message.lines().next().into()),
         Outcome::Ok(None) | Outcome::Unchanged | Outcome::Cancelled => {}
     }
-    let mut keys_bytes = 0;
-    let keys = Vec::from_iter(subject.keys.iter().map_while(|(verb, keys)| {
-        keys_bytes += keys.bytes().min(2 * KEY_BYTES_MAX) + KEY_OVERHEAD_BYTES;
-        (keys_bytes <= KEYS_BYTES_MAX).then(|| keys_json(verb, keys))
-    }));
-    if keys.len() < subject.keys.len() {
-        add("omitted_keys", (subject.keys.len() - keys.len()).into());
+    if let Some(detail) = &subject.detail {
+        add("detail", detail.get(..detail.floor_char_boundary(KEY_BYTES_MAX)).into());
     }
-    if !keys.is_empty() {
-        add("keys", keys.into());
-    }
-    subject.lease.iter().for_each(|lease| add("lease", lease.to_string().into()));
-    subject.detail.iter().for_each(|detail| add("detail", detail.as_str().into()));
     add("bytes", (*bytes).into());
     add("took_us", (*took_us).into());
-    finish(line)
+    line
 }
 
 /// The line that stands for `count` lines which were dropped.

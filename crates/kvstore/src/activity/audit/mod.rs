@@ -10,7 +10,7 @@ use std::io;
 use std::path::Path;
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::thread;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use self::writer::Writer;
 use super::description::Description;
@@ -20,6 +20,11 @@ use crate::store::Keys;
 
 /// The most bytes of lines that wait for the thread.
 const QUEUED_BYTES_MAX: usize = 16 << 20;
+
+/// Denials of clients without a login get this many lines in this period. Anyone could otherwise
+/// rotate all other lines away.
+const ANONYMOUS_LINES_MAX: u64 = 100;
+const ANONYMOUS_PERIOD: Duration = Duration::from_secs(10);
 
 /// How long a stopping server waits for the thread.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
@@ -49,9 +54,28 @@ struct Queue {
     /// The lost lines that the file does not mention yet, and all of them.
     unreported: u64,
     lost: u64,
+    /// When the current period has begun, and its denials of anonymous clients.
+    anonymous: Option<(Instant, u64)>,
     is_writing: bool,
     is_failing: bool,
     is_closed: bool,
+}
+
+impl Queue {
+    fn count_lost(&mut self, lines: u64) {
+        self.unreported += lines;
+        self.lost += lines;
+    }
+
+    /// Whether another denial of an anonymous client gets a line. If not, it counts as lost.
+    fn takes_anonymous(&mut self) -> bool {
+        self.anonymous.take_if(|(since, _)| since.elapsed() >= ANONYMOUS_PERIOD);
+        let (_, count) = self.anonymous.get_or_insert_with(|| (Instant::now(), 0));
+        *count += 1;
+        let is_taken = *count <= ANONYMOUS_LINES_MAX;
+        self.count_lost(u64::from(!is_taken));
+        is_taken
+    }
 }
 
 impl Shared {
@@ -96,16 +120,19 @@ impl AuditLog {
         {
             return;
         }
-        let line = line::request(&self.server, identity, description);
-        let mut queue = self.shared.lock();
-        if queue.lines.len() + line.len() > QUEUED_BYTES_MAX {
-            queue.unreported += 1;
-            queue.lost += 1;
+        if outcome.is_denial() && identity.0.is_empty() && !self.shared.lock().takes_anonymous() {
             return;
         }
-        queue.lines.extend_from_slice(line.as_bytes());
-        if !queue.is_writing && queue.lines.len() == line.len() {
+        let lines = line::request(&self.server, identity, description);
+        let mut queue = self.shared.lock();
+        if !queue.is_writing && queue.lines.is_empty() {
             self.shared.changed.notify_all();
+        }
+        for line in lines {
+            match queue.lines.len() + line.len() > QUEUED_BYTES_MAX {
+                true => queue.count_lost(1),
+                false => queue.lines.extend_from_slice(line.as_bytes()),
+            }
         }
     }
 

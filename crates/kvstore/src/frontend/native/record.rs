@@ -20,15 +20,11 @@ impl Query {
             Query::ShortKey(key) => of_key(key),
             Query::Key(key) => of_key(key),
             Query::Scan(_, scan) => Subject::read("list", [super::decode::keys_of(scan)]),
-            Query::Txn(txn) => {
-                Subject::read("get", txn.then.iter().chain(&txn.otherwise).map(|it| it.keys()))
-            }
+            Query::Txn(txn) => Subject::of_read_txn(txn),
             Query::History(subject) => match &**subject {
                 QuerySubject::Key { key, .. } => of_key(key),
                 QuerySubject::Changes { keys, .. } => Subject::read("history", [keys.clone()]),
-                QuerySubject::TxnResults { txn, .. } => {
-                    Subject::read("get", txn.then.iter().chain(&txn.otherwise).map(|it| it.keys()))
-                }
+                QuerySubject::TxnResults { txn, .. } => Subject::of_read_txn(txn),
             },
             Query::Watch(filter, ..) => Subject::read("watch", [filter.keys.clone()]),
         }

@@ -136,6 +136,9 @@ impl Native {
             Operation::Lease(subject) if !matches!(**subject, LeaseSubject::KeepAlive(_)) => {
                 (false, operation.bytes() + PageBudget::default().bytes)
             }
+            // The service limits writes for all workers together. Unlike a worker, it knows which
+            // client is the heaviest.
+            Operation::Propose(_) => (false, 0),
             _ => (false, operation.bytes() + query.bytes()),
         };
         let memory = self.budget.reserve(bytes)?;

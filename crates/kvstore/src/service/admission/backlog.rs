@@ -14,7 +14,8 @@ const SPARE_DIVISOR: u64 = 4;
 
 #[derive(Debug, Default)]
 pub(super) struct Backlog {
-    /// While writes are held: the pending bytes at the last check, and when they last fell.
+    /// While writes are held: the pending bytes at the last check, and since when they have not
+    /// fallen.
     held: Option<(u64, Duration)>,
 }
 
@@ -31,12 +32,13 @@ impl Backlog {
             self.held = None;
             return true;
         }
+        let pending = files.pending_bytes();
+        self.held.take_if(|(before, _)| pending < *before);
         let spare = if is_light { 0 } else { files.options().file_bytes / SPARE_DIVISOR };
         if bytes + spare <= files.pending_room() {
             return true;
         }
-        let pending = files.pending_bytes();
-        let since = self.held.filter(|(before, _)| pending >= *before).map_or(now, |it| it.1);
+        let since = self.held.map_or(now, |(_, since)| since);
         self.held = Some((pending, since));
         now >= since + WAIT_MAX
     }
