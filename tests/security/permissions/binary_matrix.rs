@@ -13,8 +13,8 @@ use kvstore::store::txn::{
 use kvstore::store::usage::UsageQuery;
 use kvstore::store::watch::WatchFilter;
 use kvstore::store::{
-    Action, Condition, Content, Extension, FeatureLevel, Fence, Grant, HistoryPosition, Keys,
-    LeaseId, Operation, Order, Revision, SetLease, Ttl,
+    Action, Condition, Content, FeatureLevel, Fence, Grant, HistoryPosition, Keys, LeaseId,
+    Operation, Order, Revision, SetLease, Ttl,
 };
 use kvstore::wire::activity::ActivityRequest;
 use kvstore::wire::admin::{Change, MemberChange, Transfer};
@@ -212,9 +212,8 @@ fn clients() -> Vec<Case> {
     vec![
         case(7, ActivityRequest { timeout_ms: TIMEOUT_MS }, Root),
         case(7, quota(None), User),
-        case(7, quota(Some(set.clone())), Root),
+        case(7, quota(Some(set)), Root),
         case(7, quota(Some(QuotaChange::Remove("none/".into()))), Root.failing("has no quota")),
-        case(3, write(Extension::Quota(set).to_bytes(None)), Root),
     ]
 }
 

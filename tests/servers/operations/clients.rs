@@ -47,7 +47,7 @@ fn top_names_the_clients_of_all_members() {
     cluster.sh(&format!("{ROOT} set other/a 1")).expect_code(0);
     cluster.sh(&format!("{ANA} set app/x/1 1")).expect_code(0);
     cluster.sh(&format!("{ANA} del other/a")).expect_code(15);
-    let lease = cluster.sh(&format!("{ANA} lease grant 10m")).expect_code(0).stdout;
+    let lease = cluster.sh(&format!("{ANA} lease grant 10m -o value")).expect_code(0).stdout;
     let _renewals = cluster.background(&format!("{ANA} lease keep-alive {}", lease.trim()));
     let _watch = cluster.background(&format!("{ANA} watch --prefix app/"));
     let top = eventually("the watch and the lease", LIMIT, || {

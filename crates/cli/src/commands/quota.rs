@@ -2,6 +2,7 @@
 
 use std::io::{self, Write};
 
+use kvstore::Keys;
 use kvstore::store::prefix_quota::{PrefixQuota, QuotaChange, QuotaStatus};
 use serde_json::{Map, Value, json};
 
@@ -24,7 +25,8 @@ pub(super) async fn run(context: &CommandContext, command: QuotaCommand) -> Resu
     match &status {
         Some(status) if status.keys == 0 => context.note("no key has this prefix yet"),
         Some(status) if status.percent_used() >= 100 => {
-            context.warn("the prefix is full already; its keys are kept");
+            let prefix = Keys::Key(status.quota.prefix.clone());
+            context.warn(&format!("the prefix {prefix} is full already; its keys are kept"));
         }
         _ => {}
     }

@@ -10,8 +10,8 @@ use crate::clock;
 use crate::service::Effect;
 use crate::store::Keys;
 
-/// A line has this much of a key or of an administrative request's arguments, and about this much of
-/// all keys.
+/// A line has this much of a key or of an administrative request's arguments, and about this much
+/// of all keys.
 const KEY_BYTES_MAX: usize = 1024;
 const KEYS_BYTES_MAX: usize = 64 << 10;
 
