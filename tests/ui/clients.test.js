@@ -9,6 +9,7 @@ import { openKeys, putAll } from "./keys-page.js";
 test("the requests of all members appear as text, in tables and in a chart", async (t) => {
   const cluster = await startCluster(t);
   await putAll(cluster, [["app/<b>/one", "x".repeat(3000)], ["app/<b>/two", "y"]]);
+  await putAll(cluster, [["motd/old", "z"]]);
   await cluster.kvctl("del", "motd/old");
   const { page } = await openKeys(t, cluster);
   await page.getByRole("link", { name: "Clients", exact: true }).click();

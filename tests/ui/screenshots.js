@@ -24,7 +24,9 @@ await demo.start();
 const { page, problems } = await openWatchedPage(browser, demo.url, { viewport: WIDE });
 const view = new ClusterView(page);
 try {
-  for (const scene of [healthy, partition, election, catchingUp, keyBrowser]) await scene();
+  for (const scene of [healthy, partition, election, catchingUp, keyBrowser, clients]) {
+    await scene();
+  }
   assert.deepEqual(problems, []);
 } catch (error) {
   console.error(demo.output);
@@ -157,4 +159,18 @@ async function keyBrowser() {
   await page.getByText("features/search").waitFor();
   await page.setViewportSize({ ...WIDE, height: 600 });
   await save("keys");
+}
+
+async function clients() {
+  await page.getByRole("link", { name: "Clients", exact: true }).click();
+  const end = Date.now() + 25_000;
+  for (let number = 0; Date.now() < end; number++) {
+    await put(`jobs/queue/${number % 100}`, "x".repeat(20_000));
+    if (number % 10 === 0) await put("app/workers/worker-7", "10.0.4.17");
+  }
+  await page.getByText("jobs/queue/").first().waitFor();
+  await save("clients");
+  await page.emulateMedia({ colorScheme: "dark" });
+  await page.setViewportSize({ width: 360, height: 740 });
+  await save("clients-narrow");
 }
