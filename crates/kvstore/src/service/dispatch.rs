@@ -56,7 +56,7 @@ impl<R: Requester> Service<R> {
     }
 
     /// Starts a request that need not wait for admission, or no longer.
-    #[inline]
+    #[inline(always)]
     pub(super) fn start(
         &mut self,
         host: &mut impl Host,

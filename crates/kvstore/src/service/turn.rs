@@ -21,6 +21,7 @@ use crate::store::{View, WriteError, WriteOutcome, WriteResult};
 impl<R: Requester> Service<R> {
     /// Call this before each turn of the replica. It admits queued writes, and sends the forwarded
     /// requests that are due.
+    #[inline]
     pub fn before_turn(&mut self, host: &mut impl Host, now: Duration) {
         self.admit_queued(host, now);
         if self.forwarder.bytes() > 0 {

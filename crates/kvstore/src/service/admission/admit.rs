@@ -96,6 +96,13 @@ impl<R: Requester> Service<R> {
     #[inline]
     pub(in crate::service) fn admit_queued(&mut self, host: &mut impl Host, now: Duration) {
         self.admission.window.update(now, self.writes_in_flight());
+        if self.admission.count > 0 {
+            self.release_while_room(host, now);
+        }
+    }
+
+    #[inline(never)]
+    fn release_while_room(&mut self, host: &mut impl Host, now: Duration) {
         while self.admission.count > 0
             && self.admission.queue.front().is_some_and(|front| self.has_room(host, now, front))
             && let Some(queued) = self.admission.queue.pop()

@@ -8,14 +8,14 @@ use std::ops::RangeInclusive;
 use std::time::Duration;
 
 /// How long a write may wait for others in the log, in addition to half of the base latency.
-const DELAY_TARGET: Duration = Duration::from_millis(15);
+const DELAY_TARGET_US: u64 = 15_000;
 
 #[derive(Debug)]
 pub(super) struct Window {
     bytes: u64,
     bounds: RangeInclusive<u64>,
     /// The latency that a smaller window would not reduce, such as that of the disk or the network.
-    base: Duration,
+    base_us: u64,
     /// All bytes that were ever admitted.
     admitted: u64,
     round: Option<Round>,
@@ -23,14 +23,14 @@ pub(super) struct Window {
 
 #[derive(Clone, Copy, Debug)]
 struct Round {
-    began: Duration,
+    began_us: u64,
     in_flight: u64,
     admitted: u64,
 }
 
 impl Window {
     pub(super) fn new(bounds: RangeInclusive<u64>) -> Window {
-        Window { bytes: *bounds.start(), bounds, base: Duration::ZERO, admitted: 0, round: None }
+        Window { bytes: *bounds.start(), bounds, base_us: 0, admitted: 0, round: None }
     }
 
     #[inline]
@@ -44,7 +44,11 @@ impl Window {
 
     /// The time that an admitted write should take at most.
     pub(super) fn latency_target(&self) -> Duration {
-        DELAY_TARGET + self.base * 3 / 2
+        Duration::from_micros(self.latency_target_us())
+    }
+
+    fn latency_target_us(&self) -> u64 {
+        DELAY_TARGET_US + self.base_us * 3 / 2
     }
 
     #[inline]
@@ -57,23 +61,24 @@ impl Window {
     pub(super) fn update(&mut self, now: Duration, in_flight: u64) {
         let completed = self.admitted.saturating_sub(in_flight);
         if let Some(round) = self.round.take_if(|round| completed >= round.admitted) {
-            self.adjust(round.in_flight, now.saturating_sub(round.began));
+            self.adjust(round.in_flight, (now.as_micros() as u64).saturating_sub(round.began_us));
         }
         if self.round.is_none() && in_flight > 0 {
-            self.round = Some(Round { began: now, in_flight, admitted: self.admitted });
+            let began_us = now.as_micros() as u64;
+            self.round = Some(Round { began_us, in_flight, admitted: self.admitted });
         }
     }
 
-    fn adjust(&mut self, bytes: u64, took: Duration) {
+    fn adjust(&mut self, bytes: u64, took_us: u64) {
         // Only at the smallest window is a higher latency known not to be caused by the window.
-        if took < self.base {
-            self.base = took;
+        if took_us < self.base_us {
+            self.base_us = took_us;
         } else if self.bytes == self.bytes_min() {
-            self.base += (took - self.base) / 8;
+            self.base_us += (took_us - self.base_us) / 8;
         }
-        let target = self.latency_target();
-        let fitting = bytes * target.as_micros() as u64 / (took.as_micros() as u64).max(1);
-        let adjusted = match took > target {
+        let target_us = self.latency_target_us();
+        let fitting = bytes * target_us / took_us.max(1);
+        let adjusted = match took_us > target_us {
             true => fitting.clamp(self.bytes / 2, self.bytes),
             false => fitting.min(2 * bytes).max(self.bytes),
         };
