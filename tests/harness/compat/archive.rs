@@ -9,8 +9,12 @@ use crate::http::LIMIT;
 /// Runs a backup to the directory `archive`, until that has the current revision of the cluster.
 /// No file expires, whatever the date is.
 pub(super) fn catch_up(cluster: &Cluster, options: &str) {
+    run_until_current(cluster, cluster.program(), options);
+}
+
+/// Like [`catch_up`], with another program than that of the cluster.
+pub(super) fn run_until_current(cluster: &Cluster, program: &str, options: &str) {
     let revision = eventually("a status", LIMIT, || cluster.status())["revision"].as_u64();
-    let program = cluster.program();
     let line = format!("'{program}' backup run archive --interval 50ms --keep 10000d {options}");
     let mut backup = cluster.background(&line);
     // A signal would kill a process that has not begun to handle it.

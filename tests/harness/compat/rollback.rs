@@ -97,6 +97,15 @@ pub(super) fn check((old, old_level): (&Path, u32), (new, new_level): (&Path, u3
     });
     site.verify();
     eprintln!("all servers run the new program at level {new_level}, and have every key");
+
+    if has_files {
+        fs::remove_dir_all(site.cluster.directory().join("archive")).expect("it is there");
+        archive::run_until_current(&site.cluster, &old.to_string_lossy(), "");
+        site.write(|number| number % 8 == 2);
+        archive::run_until_current(&site.cluster, &old.to_string_lossy(), "");
+        site.verify();
+        eprintln!("the old program still writes an archive, and the new one restores it");
+    }
 }
 
 impl Site {

@@ -125,6 +125,17 @@ fn write_record(out: &mut impl Write, record: &[u8]) -> io::Result<()> {
     out.write_all(record)
 }
 
+/// Writes the complete state for a continuous backup whose program has this feature level.
+#[cfg(feature = "server")]
+pub(crate) fn write_base(
+    store: Store,
+    level: FeatureLevel,
+    mut out: &mut dyn Write,
+) -> io::Result<()> {
+    store.head_for_backup(level).iter().try_for_each(|head| write_record(&mut out, head))?;
+    <Store as StateMachine>::write(store, out)
+}
+
 /// Writes the snapshot state of a store that holds `state` and `keys`.
 ///
 /// # Errors

@@ -66,7 +66,12 @@ impl Native {
             }
             body @ ResponseBody::Lease(_) if !client.has_room() => DeferredResponse::Body(body),
             ResponseBody::Snapshot(state) if let Query::Other(_, Some(format)) = query => {
-                return self.send_snapshot(client, id, *state, Format::Export(format));
+                return self.send_snapshot(
+                    client,
+                    id,
+                    *state,
+                    Format::Export(format, client.level),
+                );
             }
             other => return self.send_other(client, id, other),
         };

@@ -17,17 +17,17 @@ use super::connection::ClientConnection;
 use super::state::Native;
 use crate::etcd_file::EtcdBackup;
 use crate::frontend::admin::too_many_downloads;
+use crate::machine::write_base;
 use crate::store::{FeatureLevel, Store};
 use crate::wire::frame::{self, FRAME_BYTES_MAX};
 use crate::wire::response::{ErrorCode, ErrorReply};
 use crate::wire::snapshot::{ExportFormat, SNAPSHOT_PART_BYTES_MAX, SnapshotPart};
 
-/// How a state is encoded.
+/// How a state is encoded, for a program that has this feature level.
 #[derive(Clone, Copy)]
 pub(super) enum Format {
-    /// For a program that has this feature level.
     Kvctl(FeatureLevel),
-    Export(ExportFormat),
+    Export(ExportFormat, FeatureLevel),
 }
 
 impl Native {
@@ -103,8 +103,8 @@ fn write(
     let mut out = PartWriter { parts, hash, state_bytes: 0, buffer };
     let written = match format {
         Format::Kvctl(level) => <Store as StateMachine>::write(image.into_backup(level), &mut out),
-        Format::Export(ExportFormat::Replica) => <Store as StateMachine>::write(image, &mut out),
-        Format::Export(ExportFormat::Etcd) => {
+        Format::Export(ExportFormat::Replica, level) => write_base(image, level, &mut out),
+        Format::Export(ExportFormat::Etcd, _) => {
             EtcdBackup::new(point, &image).and_then(|it| it.write(&mut out))
         }
     };

@@ -80,6 +80,8 @@ pub struct SnapshotCounter {
     /// The kind of the last key, live or tombstone, and the key.
     last_key: (u8, Vec<u8>),
     is_complete: bool,
+    /// The last record was a head of level 4, which one of a higher level may replace.
+    is_head_replaceable: bool,
     /// The records must be those of a checkpoint. Otherwise they must not be.
     has_files: bool,
 }
@@ -112,13 +114,9 @@ impl SnapshotCounter {
         }
         let level = self.level();
         let has_history = level >= FeatureLevel::HISTORY;
+        let is_head_replaceable = std::mem::take(&mut self.is_head_replaceable);
         match (kind, &mut self.summary) {
-            (HEAD, summary @ None) => {
-                let store = from_head(body, self.has_files)?;
-                let (applied, revision, level) = (store.applied, store.revision(), store.level);
-                *summary = Some(SnapshotSummary { applied, revision, keys: 0, sessions: 0, level });
-                Ok(Parsed::Head(store))
-            }
+            (HEAD, summary) if summary.is_none() || is_head_replaceable => self.read_head(body),
             (KEY | TOMBSTONE, Some(summary)) if kind == KEY || has_history => {
                 let (key, change) = read_key(body, level)?;
                 if key.state.mod_revision > summary.revision || summary.sessions > 0 {
@@ -174,6 +172,17 @@ impl SnapshotCounter {
             (_, Some(_)) if level >= FeatureLevel::ETCD => read_version_4_record(kind, body),
             _ => contradiction("unexpected record kind"),
         }
+    }
+
+    fn read_head(&mut self, body: &[u8]) -> Result<Parsed<'static>, RestoreError> {
+        let store = from_head(body, self.has_files)?;
+        let (applied, revision, level) = (store.applied, store.revision(), store.level);
+        if self.summary.is_some_and(|first| first.level >= level || first.applied != applied) {
+            return contradiction("the header is repeated");
+        }
+        self.summary = Some(SnapshotSummary { applied, revision, keys: 0, sessions: 0, level });
+        self.is_head_replaceable = level == FeatureLevel::LARGE && !self.has_files;
+        Ok(Parsed::Head(store))
     }
 
     /// The feature level that the first record has named.
@@ -355,7 +364,7 @@ impl SnapshotLoader {
     }
 
     fn add(&mut self, parsed: Parsed<'_>) -> Result<(), RestoreError> {
-        let Some(store) = &mut self.store else {
+        let Some(store) = self.store.as_mut().filter(|_| !matches!(parsed, Parsed::Head(_))) else {
             let Parsed::Head(mut store) = parsed else {
                 return contradiction("an earlier record was rejected");
             };

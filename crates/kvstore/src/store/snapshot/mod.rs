@@ -62,6 +62,9 @@
 //!  21 quota        prefix, limits, mode, what the prefix uses          after all alarms, by prefix
 //! ```
 //!
+//! The continuous backup of level 4 reads the head of a state, and stores the rest unread. For that
+//! program, a head of version 5 precedes the real one, which replaces it.
+//!
 //! Versions 1 to 6 are released. A new kind of record needs a new version and a new feature level,
 //! because released servers reject a snapshot with an unknown kind.
 
@@ -253,6 +256,15 @@ impl Store {
         let (keys, sessions) = (self.keyspace.len(), self.sessions.len());
         let digest = self.digest_after_keys(digest, coverage).map_err(not_loaded)?;
         out.write(END, &End { keys, sessions, digest })
+    }
+
+    /// The record that must precede all others for a continuous backup of this level, if any.
+    #[cfg(feature = "server")]
+    pub(crate) fn head_for_backup(&self, level: FeatureLevel) -> Option<BytesMut> {
+        let history = self.keyspace.history().filter(|_| level < self.level)?;
+        let mut record = BytesMut::new();
+        codec::append(&mut record, &(HEAD, (self.head(LARGE_VERSION), history.start())));
+        Some(record)
     }
 
     fn head(&self, version: u16) -> Head {
