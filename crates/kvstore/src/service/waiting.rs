@@ -30,23 +30,34 @@ const REVISION_WAITS_MAX: usize = 1 << 16;
 
 impl<R: Requester> Service<R> {
     pub(super) fn wait_for_leader(&mut self, host: &impl Host, key: usize) {
-        let Some(pending) = self.table.get_mut(key) else { return };
-        // A leadership transfer and a leader's first commit end by themselves.
-        let has_leader = host.node().is_some_and(|node| node.leader().is_some());
-        let since = match pending.request.routing {
-            _ if has_leader => None,
-            Routing::Forward => None,
-            Routing::Redirect { returns_during } if returns_during == Some(self.outage) => {
-                Some(pending.arrived)
-            }
-            Routing::Redirect { .. } | Routing::LeaderOnly => Some(self.leaderless_since),
-        };
-        let until = since.map_or(Duration::MAX, |since| since + self.options.election_timeout);
+        let Some(pending) = self.table.get(key) else { return };
+        let until = self.end_of_leader_wait(host, pending.request.routing, pending.arrived);
         self.waiting_for_leader.insert((until.min(pending.request.deadline), key));
+        let Some(pending) = self.table.get_mut(key) else { return };
         // The command shares a buffer with other data, which a long wait would keep in memory.
         if let Operation::Propose(proposal) = &mut pending.request.operation {
             proposal.command = Bytes::copy_from_slice(&proposal.command);
         }
+    }
+
+    /// When a request learns that there is no leader, regardless of its deadline.
+    pub(super) fn end_of_leader_wait(
+        &self,
+        host: &impl Host,
+        routing: Routing,
+        arrived: Duration,
+    ) -> Duration {
+        // A leadership transfer and a leader's first commit end by themselves.
+        let has_leader = host.node().is_some_and(|node| node.leader().is_some());
+        let since = match routing {
+            _ if has_leader => None,
+            Routing::Forward => None,
+            Routing::Redirect { returns_during } if returns_during == Some(self.outage) => {
+                Some(arrived)
+            }
+            Routing::Redirect { .. } | Routing::LeaderOnly => Some(self.leaderless_since),
+        };
+        since.map_or(Duration::MAX, |since| since + self.options.election_timeout)
     }
 
     /// Restarts the requests that wait for a leader.

@@ -38,19 +38,34 @@ impl<R: Requester> Service<R> {
     ) {
         let front = Front { cost: request.operation.bytes(), is_light: false };
         let is_free = self.admission.count == 0 && self.has_room(host, now, front);
-        if !is_free && self.may_queue(host, &request) {
+        if !is_free
+            && self.may_queue(host, &request)
+            && now < self.end_of_leader_wait(host, request.routing, now)
+        {
             return self.enqueue(host, now, requester, request);
         }
         self.admission.window.on_admitted(front.cost);
         self.start(host, now, requester, request);
     }
 
-    /// A request that is only redirected or refused must get that response at once.
+    /// A request that is only redirected or refused must get that response at once. One that would
+    /// wait for an election stays here, or all of them would enter the log together.
     fn may_queue(&self, host: &impl Host, request: &Request) -> bool {
-        let leads = || host.node().is_some_and(|node| node.role() == RoleName::Leader);
+        let is_for_this_server = match (request.routing, host.node()) {
+            (Routing::Forward, _) => true,
+            (_, Some(node)) if node.role() == RoleName::Leader => true,
+            (Routing::Redirect { .. }, Some(node)) => node.leader().is_none(),
+            _ => false,
+        };
         matches!(&request.operation, Operation::Propose(proposal) if !proposal.is_urgent)
-            && (request.routing == Routing::Forward || leads())
+            && is_for_this_server
             && !self.is_stopping
+    }
+
+    fn must_refuse(&self, host: &impl Host, now: Duration, queued: &Queued<R>) -> bool {
+        now >= queued.refuse_at
+            || queued.requester.is_cancelled()
+            || now >= self.end_of_leader_wait(host, queued.request.routing, queued.arrived)
     }
 
     #[inline]
@@ -83,7 +98,8 @@ impl<R: Requester> Service<R> {
         admission.count += 1;
         admission.calls += u64::from(request.routing == Routing::Forward);
         let cost = request.operation.bytes();
-        admission.queue.push(owner, cost, Queued { requester, request, refuse_at, scans: 0 });
+        let queued = Queued { requester, request, arrived: now, refuse_at, scans: 0 };
+        admission.queue.push(owner, cost, queued);
         if admission.memory_bytes() > self.options.admission.queued_bytes_max {
             // Finding the heaviest client takes a search, so it refuses several writes at once.
             for queued in admission.queue.shed(admission.bytes() / 32 * 31) {
@@ -119,19 +135,20 @@ impl<R: Requester> Service<R> {
             return;
         }
         let mut queue = std::mem::replace(&mut self.admission.queue, FairQueue::new());
-        let ended = queue.extract(|Queued { requester, request, refuse_at, scans }| {
+        let ended = queue.extract(|queued| {
+            let Queued { request, scans, .. } = queued;
             *scans += 1;
             if let (COPY_AFTER_SCANS, Operation::Propose(it)) = (*scans, &mut request.operation) {
                 it.command = Bytes::copy_from_slice(&it.command);
             }
-            now >= *refuse_at || requester.is_cancelled() || !self.may_queue(host, request)
+            self.must_refuse(host, now, queued) || !self.may_queue(host, &queued.request)
         });
         self.admission.queue = queue;
         ended.into_iter().for_each(|queued| self.release(host, now, queued));
     }
 
     fn release(&mut self, host: &mut impl Host, now: Duration, queued: Queued<R>) {
-        if now >= queued.refuse_at || queued.requester.is_cancelled() {
+        if self.must_refuse(host, now, &queued) {
             return self.refuse(host, queued, "the write has waited too long for its turn");
         }
         self.admission.on_removed(&queued);

@@ -42,6 +42,7 @@ pub(in crate::service) struct Admission<R> {
 pub(super) struct Queued<R> {
     pub(super) requester: R,
     pub(super) request: Request,
+    pub(super) arrived: Duration,
     pub(super) refuse_at: Duration,
     pub(super) scans: u32,
 }
