@@ -15,6 +15,7 @@ use crate::store::codec::{self, DecodeError};
 const ITEMS_MAX: usize = 256;
 
 /// A report has this much of a key.
+#[cfg(feature = "service")]
 const KEY_BYTES_MAX: usize = 1024;
 
 /// Requests a [`DetailReport`]. A server responds with or without a leader.
@@ -89,6 +90,7 @@ pub struct DetailReport {
 
 impl DetailReport {
     /// Keeps the first damaged keys that the caller may read, as far as they fit in a frame.
+    #[cfg(feature = "service")]
     pub(crate) fn retain_damaged_keys(&mut self, may_read: impl Fn(&Bytes) -> bool) {
         let shown = self.damaged_keys.drain(..).filter(may_read).take(ITEMS_MAX);
         self.damaged_keys = shown.map(|key| key.slice(..key.len().min(KEY_BYTES_MAX))).collect();
