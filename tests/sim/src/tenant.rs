@@ -45,7 +45,9 @@ impl World {
             return Ok(());
         }
         let mut rng = self.rng.single(Single::Tenant, [step, 0, 0]);
-        self.plan_in(1 + rng.below(PAUSE_MICROS_MAX), Happening::Tenant(step + 1));
+        // After a short pause, the writes of the last step are still in flight.
+        let pause_max = rng.pick(&[PAUSE_MICROS_MAX, 10 * MILLISECOND]);
+        self.plan_in(1 + rng.below(pause_max), Happening::Tenant(step + 1));
         (0..self.servers.len()).try_for_each(|server| self.check_prefix_quotas(server))?;
         let server = rng.place(self.servers.len());
         let store = self.servers[server].process.as_ref().and_then(|it| it.store());
@@ -61,7 +63,7 @@ impl World {
         if rng.permille(400) {
             let operation = command::Operation::DeletePrefix { prefix: ALL.as_bytes() };
             let command = Command { session: None, operation }.to_bytes();
-            return self.submit_as_tenant(server, command, false);
+            self.submit_as_tenant(server, command, false)?;
         }
         for _ in 0..rng.between(1, BURST_WRITES_MAX) {
             let prefix = rng.pick(&[QUOTAS[0].0, QUOTAS[1].0, QUOTAS[0].0, QUOTAS[1].0, NEIGHBOUR]);

@@ -72,8 +72,8 @@ impl<R: Requester> Service<R> {
                 }
                 checked => {
                     let request = self.table.get_mut(key).map(|it| &mut it.request.operation);
-                    if let (Some(Operation::Propose(it)), Some(Ok(growth))) = (request, checked) {
-                        it.checked_growth = growth.clone().map(Box::new);
+                    if let (Some(Operation::Propose(it)), Some(Ok(writes))) = (request, checked) {
+                        it.checked_writes = writes.clone().map(Box::new);
                     }
                     self.dispatch(host, now, key);
                 }

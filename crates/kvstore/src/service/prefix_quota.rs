@@ -14,7 +14,7 @@ use super::table::Origin;
 use crate::config::format_size;
 use crate::store::Keys;
 use crate::store::auth::Need;
-use crate::store::prefix_quota::{Growth, Limit};
+use crate::store::prefix_quota::Limit;
 
 #[inline]
 pub(super) fn has_prefix_quotas(host: &impl Host) -> bool {
@@ -34,41 +34,39 @@ impl<R: Requester> Service<R> {
             return Ok(());
         };
         let Operation::Propose(proposal) = &pending.request.operation else { return Ok(()) };
-        let Some(command) = proposal.decode() else { return Ok(()) };
-        let growth = match proposal.is_large {
-            true => proposal.checked_growth.as_deref().cloned(),
-            false => store.prefix_growth(&pending.request.caller, &command.mutation),
+        let writes = match proposal.is_large {
+            true => proposal.checked_writes.as_deref().cloned(),
+            false => {
+                let Some(command) = proposal.decode() else { return Ok(()) };
+                store.prefix_writes(&pending.request.caller, &command.mutation)
+            }
         };
-        let exceeded = |(prefix, growth): &(Bytes, Growth)| {
-            let status = store.quotas().iter().find(|status| status.quota.prefix == prefix)?;
-            let in_flight = self.table.prefixes.total(prefix);
-            Some(refusal(prefix, status.exceeded_limit(in_flight, *growth)?))
-        };
-        let error = match &growth {
-            Some(growth) => growth.iter().find_map(exceeded),
-            None => Some(ServiceError::not_applied(
+        let error = match writes.map(|writes| self.table.prefixes.reserve(store, key, writes)) {
+            Some(Ok(())) => return Ok(()),
+            Some(Err((prefix, limit))) => refusal(&prefix, limit),
+            None => ServiceError::not_applied(
                 ErrorKind::Overloaded,
                 "the leader lacks a part of this large write; retry",
-            )),
+            ),
         };
-        // The store denies a caller without permission, who must not learn of the quota. The retry
-        // of a write that was applied must get its result.
+        self.effect_of_quota_refusal(host, key).map_or(Ok(()), |it| Err(error.with_effect(it)))
+    }
+
+    /// Returns `None` if the request must not be refused. The store denies a caller without
+    /// permission, who must not learn of the quota, and the retry of a write that was applied must
+    /// get its result.
+    #[cold]
+    fn effect_of_quota_refusal(&self, host: &impl Host, key: usize) -> Option<Effect> {
+        let pending = self.table.get(key)?;
+        let Operation::Propose(proposal) = &pending.request.operation else { return None };
+        let command = proposal.decode()?;
         let need = Need::Command(&command.mutation, &[]);
-        let is_allowed = || store.authorize(&pending.request.caller, need).is_ok();
-        match error {
-            Some(error) if is_allowed() && !is_retry(host, &pending.request) => {
-                // A server that forwards a write knows its earlier attempts itself.
-                Err(error.with_effect(match pending.origin {
-                    Origin::Local(_) => self.effect_of_refusal(key, pending),
-                    _ => Effect::NotApplied,
-                }))
-            }
-            Some(_) => Ok(()),
-            None => {
-                self.table.prefixes.reserve(key, growth.unwrap_or_default());
-                Ok(())
-            }
-        }
+        host.store()?.authorize(&pending.request.caller, need).ok()?;
+        // A server that forwards a write knows its earlier attempts itself.
+        (!is_retry(host, &pending.request)).then(|| match pending.origin {
+            Origin::Local(_) => self.effect_of_refusal(key, pending),
+            _ => Effect::NotApplied,
+        })
     }
 }
 

@@ -1,16 +1,32 @@
 //! What the writes in flight add to the prefixes that have a quota.
+//!
+//! That changes as the store does: a write that replaces a key adds nothing, until a delete before
+//! it in the log is applied. The sums are therefore computed again for each state of the store.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 
-use crate::store::prefix_quota::{Growth, PrefixGrowth};
+use crate::store::Store;
+use crate::store::prefix_quota::{Amount, Limit, PrefixWrites};
 
-/// Invariant: `totals` has the sums over `by_request`, and no zeros.
 #[derive(Debug, Default)]
 pub(super) struct PrefixReservations {
-    by_request: BTreeMap<usize, PrefixGrowth>,
-    totals: BTreeMap<Bytes, Growth>,
+    by_request: BTreeMap<usize, Reservation>,
+    /// The keys whose space a write in flight takes for its other keys. They count as absent, so
+    /// that no other write frees them again or replaces them for free.
+    claimed: BTreeSet<Bytes>,
+    /// The sum for each prefix.
+    totals: BTreeMap<Bytes, Amount>,
+    /// The applied index for which `totals` is valid, if there is one.
+    totals_at: Option<u64>,
+}
+
+#[derive(Debug)]
+struct Reservation {
+    writes: PrefixWrites,
+    prefixes: Vec<Bytes>,
+    claims: Vec<Bytes>,
 }
 
 impl PrefixReservations {
@@ -19,23 +35,54 @@ impl PrefixReservations {
         if self.by_request.is_empty() {
             return;
         }
-        for (prefix, growth) in self.by_request.remove(&key).unwrap_or_default() {
-            let total = self.totals.remove(&prefix).unwrap_or(growth);
-            let left = total.combine(growth, u64::saturating_sub);
-            self.totals.extend((left != Growth::default()).then_some((prefix, left)));
+        if let Some(reservation) = self.by_request.remove(&key) {
+            reservation.claims.iter().for_each(|key| _ = self.claimed.remove(key));
+            self.totals_at = None;
         }
+    }
+
+    /// Reserves what a write adds, or returns the prefix and the limit that it would exceed.
+    pub(super) fn reserve(
+        &mut self,
+        store: &Store,
+        key: usize,
+        writes: PrefixWrites,
+    ) -> Result<(), (Bytes, Limit)> {
+        let (mut prefixes, mut totals, mut needs_freed_space) = (Vec::new(), Vec::new(), false);
+        for status in store.enforced_quotas().filter(|it| writes.touches(&it.quota.prefix)) {
+            let prefix = &status.quota.prefix;
+            prefixes.push(prefix.clone());
+            let growth = writes.growth(store, prefix, &self.claimed);
+            if growth.gross == Amount::default() {
+                continue;
+            }
+            let in_flight = self.total(store, prefix);
+            if let Some(limit) = status.exceeded_limit(in_flight, growth.net) {
+                return Err((prefix.clone(), limit));
+            }
+            needs_freed_space |= status.exceeded_limit(in_flight, growth.gross).is_some();
+            totals.push((prefix.clone(), in_flight.plus(growth.gross)));
+        }
+        self.totals.extend(totals);
+        let freed = needs_freed_space.then(|| writes.freed_keys(store)).into_iter().flatten();
+        let claims = freed.filter(|key| self.claimed.insert(Bytes::clone(key))).cloned().collect();
+        if !prefixes.is_empty() {
+            self.by_request.insert(key, Reservation { writes, prefixes, claims });
+        }
+        Ok(())
     }
 
     /// What all writes in flight add to this prefix.
-    pub(super) fn total(&self, prefix: &Bytes) -> Growth {
-        self.totals.get(prefix).copied().unwrap_or_default()
-    }
-
-    pub(super) fn reserve(&mut self, key: usize, reserved: PrefixGrowth) {
-        for (prefix, growth) in &reserved {
-            let total = self.totals.entry(prefix.clone()).or_default();
-            *total = total.combine(*growth, u64::saturating_add);
+    fn total(&mut self, store: &Store, prefix: &Bytes) -> Amount {
+        if self.totals_at.replace(store.applied()) != Some(store.applied()) {
+            self.totals.clear();
+            for Reservation { writes, prefixes, .. } in self.by_request.values() {
+                for prefix in prefixes {
+                    let total = self.totals.entry(prefix.clone()).or_default();
+                    *total = total.plus(writes.growth(store, prefix, &self.claimed).gross);
+                }
+            }
         }
-        self.by_request.extend((!reserved.is_empty()).then_some((key, reserved)));
+        self.totals.get(prefix).copied().unwrap_or_default()
     }
 }

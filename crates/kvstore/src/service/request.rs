@@ -13,7 +13,7 @@ use crate::store::command::{
 };
 use crate::store::cost::growth_max;
 use crate::store::nested::{NESTED_ITEMS_MAX, NestedTxn};
-use crate::store::prefix_quota::PrefixGrowth;
+use crate::store::prefix_quota::PrefixWrites;
 use crate::store::{
     self, Class, Extension, FeatureLevel, Keys, LogCommand, Mutation, Revision, SessionTag, Store,
     Undecodable, UrlList,
@@ -213,8 +213,8 @@ pub struct Proposal {
     pub(super) is_urgent: bool,
     /// It ends an upload, so its keys are known only after the check of its values.
     pub(super) is_large: bool,
-    /// What that check has found it to add to the prefixes with a quota.
-    pub(super) checked_growth: Option<Box<PrefixGrowth>>,
+    /// What that check has found it to do to the keys with a quota.
+    pub(super) checked_writes: Option<Box<PrefixWrites>>,
     reads: Option<Box<[Keys]>>,
 }
 
@@ -242,7 +242,7 @@ impl Proposal {
                 other => other.class() != Class::Data,
             },
             is_large: matches!(mutation, Mutation::LargeTxn(_)),
-            checked_growth: None,
+            checked_writes: None,
             reads: None,
         }
     }

@@ -5,12 +5,12 @@ use std::sync::{OnceLock, Weak};
 use super::request::Proposal;
 use crate::store::auth::Caller;
 use crate::store::damage::Cached;
-use crate::store::prefix_quota::PrefixGrowth;
+use crate::store::prefix_quota::PrefixWrites;
 use crate::store::{LoadError, Store};
 
-/// Where a check leaves its result, with what a large transaction adds to the prefixes that have a
+/// Where a check leaves its result, with what a large transaction does to the keys that have a
 /// quota. The service drops it when the request has ended.
-pub(super) type CheckResult = OnceLock<Result<Option<PrefixGrowth>, LoadError>>;
+pub(super) type CheckResult = OnceLock<Result<Option<PrefixWrites>, LoadError>>;
 
 /// The loading of one command's values. It may wait for the disk.
 #[derive(Debug)]
@@ -30,7 +30,7 @@ impl ValueCheck {
             self.store.load_compared(&self.caller, &command.mutation, self.cached, is_wanted)?;
             let has_quotas = self.proposal.is_large && !self.store.quotas().is_empty();
             Ok(has_quotas
-                .then(|| self.store.prefix_growth(&self.caller, &command.mutation))
+                .then(|| self.store.prefix_writes(&self.caller, &command.mutation))
                 .flatten())
         });
         self.result.upgrade().inspect(|result| _ = result.set(loaded));

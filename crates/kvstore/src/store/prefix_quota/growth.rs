@@ -1,6 +1,6 @@
 //! What a command would add to each prefix that has a quota, and whether that fits.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 
@@ -24,7 +24,7 @@ pub(crate) struct Amount {
     pub(crate) keys: u64,
 }
 
-/// What writes add to one prefix.
+/// What a write adds to one prefix.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Growth {
     /// The growth of the keys that grow.
@@ -40,31 +40,63 @@ pub(crate) enum Limit {
     Keys(u64),
 }
 
-/// What a write adds to each prefix.
-pub(crate) type PrefixGrowth = Vec<(Bytes, Growth)>;
+/// What a write may do to the keys that have an enforced quota, for each course that it may take.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct PrefixWrites(Vec<Course>);
 
 /// The length of each key's value after one course of a command, or `None` if the key is deleted.
-type Lengths<'a> = BTreeMap<&'a [u8], Option<usize>>;
+type Course<K = Bytes> = BTreeMap<K, Option<usize>>;
 
 impl Amount {
-    pub(crate) fn combine(self, other: Amount, operation: fn(u64, u64) -> u64) -> Amount {
+    fn of(key: &[u8], length: Option<usize>) -> Amount {
+        length.map_or(Amount::default(), |it| Amount { bytes: (key.len() + it) as u64, keys: 1 })
+    }
+
+    pub(crate) fn plus(self, other: Amount) -> Amount {
+        self.combine(other, u64::saturating_add)
+    }
+
+    pub(crate) fn minus(self, other: Amount) -> Amount {
+        self.combine(other, u64::saturating_sub)
+    }
+
+    fn combine(self, other: Amount, operation: fn(u64, u64) -> u64) -> Amount {
         Amount { bytes: operation(self.bytes, other.bytes), keys: operation(self.keys, other.keys) }
     }
 }
 
-impl Growth {
-    pub(crate) fn combine(self, other: Growth, operation: fn(u64, u64) -> u64) -> Growth {
-        let gross = self.gross.combine(other.gross, operation);
-        Growth { gross, net: self.net.combine(other.net, operation) }
+impl PrefixWrites {
+    /// The most that they add to a prefix, if `store` did not have the keys `absent`.
+    pub(crate) fn growth(&self, store: &Store, prefix: &Bytes, absent: &BTreeSet<Bytes>) -> Growth {
+        let mut most = Growth::default();
+        for course in &self.0 {
+            let (mut gross, mut freed) = (Amount::default(), Amount::default());
+            for (key, length) in with_prefix(course, prefix) {
+                let before = store.value_len(key).filter(|_| !absent.contains(key));
+                let (before, after) = (Amount::of(key, before), Amount::of(key, *length));
+                gross = gross.plus(after.minus(before));
+                freed = freed.plus(before.minus(after));
+            }
+            most.gross = most.gross.combine(gross, u64::max);
+            most.net = most.net.combine(gross.minus(freed), u64::max);
+        }
+        most
+    }
+
+    /// The keys of `store` that they may delete or shorten.
+    pub(crate) fn freed_keys(&self, store: &Store) -> impl Iterator<Item = &Bytes> {
+        let freed = self.0.iter().flatten().filter(|(key, length)| **length < store.value_len(key));
+        freed.map(|(key, _)| key)
+    }
+
+    pub(crate) fn touches(&self, prefix: &Bytes) -> bool {
+        self.0.iter().any(|course| with_prefix(course, prefix).next().is_some())
     }
 }
 
 impl QuotaStatus {
     /// The limit that `growth` would exceed, after the writes in flight have added `in_flight`.
-    pub(crate) fn exceeded_limit(&self, in_flight: Growth, growth: Growth) -> Option<Limit> {
-        // Two writes may delete the same key, and only the first one frees its space.
-        let growth = if in_flight.net == in_flight.gross { growth.net } else { growth.gross };
-        let in_flight = in_flight.gross;
+    pub(crate) fn exceeded_limit(&self, in_flight: Amount, growth: Amount) -> Option<Limit> {
         let keys = self.keys + in_flight.keys + growth.keys;
         if let Some(keys_max) = self.quota.keys_max.filter(|max| growth.keys > 0 && keys > *max) {
             return Some(Limit::Keys(keys_max));
@@ -83,61 +115,54 @@ impl QuotaStatus {
 }
 
 impl Store {
-    /// The most that a command adds to each prefix whose quota is enforced, if it is applied next.
+    /// What a command does to the keys with a quota.
     /// Returns `None` for a large transaction that lacks a part. Joining the parts takes long.
-    pub(crate) fn prefix_growth(
+    pub(crate) fn prefix_writes(
         &self,
         caller: &Caller,
         mutation: &Mutation<'_>,
-    ) -> Option<PrefixGrowth> {
+    ) -> Option<PrefixWrites> {
         let courses = match mutation {
-            Mutation::Put(key, value, _) => vec![Lengths::from([(*key, Some(value.len()))])],
+            Mutation::Put(key, value, _) => vec![Course::from([(*key, Some(value.len()))])],
             Mutation::Txn(txn) => self.courses_of(&txn.tree),
             Mutation::LargeTxn(large) => {
                 // The store denies a caller without permission, who must not learn of the quota.
                 let joined =
                     Mutation::Txn(Box::new(self.uploads.clone().finish(large)?.txn.into()));
                 return match self.authorize(caller, Need::Command(&joined, &[])) {
-                    Ok(_) => self.prefix_growth(caller, &joined),
-                    Err(_) => Some(Vec::new()),
+                    Ok(_) => self.prefix_writes(caller, &joined),
+                    Err(_) => Some(PrefixWrites::default()),
                 };
             }
             _ => Vec::new(),
         };
-        let enforced = self.quotas().iter().filter(|status| !status.quota.only_warns);
-        let growth_of = |QuotaStatus { quota, .. }: &QuotaStatus| {
-            let each = courses.iter().map(|lengths| self.growth_below(&quota.prefix, lengths));
-            let most = each.fold(Growth::default(), |one, other| one.combine(other, u64::max));
-            (most != Growth::default()).then(|| (quota.prefix.clone(), most))
-        };
-        Some(enforced.filter_map(growth_of).collect())
+        let is_covered =
+            |key: &[u8]| self.enforced_quotas().any(|it| key.starts_with(&it.quota.prefix));
+        let covered = courses.into_iter().map(|lengths| {
+            let covered = lengths.into_iter().filter(|(key, _)| is_covered(key));
+            covered.map(|(key, it)| (Bytes::copy_from_slice(key), it)).collect::<Course>()
+        });
+        Some(PrefixWrites(covered.filter(|course| !course.is_empty()).collect()))
     }
 
-    fn growth_below(&self, prefix: &[u8], lengths: &Lengths<'_>) -> Growth {
-        let (mut gross, mut freed) = (Amount::default(), Amount::default());
-        for (key, length) in lengths.range(prefix..).take_while(|(key, _)| key.starts_with(prefix))
-        {
-            let amount = |length: usize| Amount { bytes: (key.len() + length) as u64, keys: 1 };
-            let before = self.keyspace.get(key).map(|record| amount(record.value_len()));
-            let (before, after) =
-                (before.unwrap_or_default(), length.map(amount).unwrap_or_default());
-            gross = gross.combine(after.combine(before, u64::saturating_sub), u64::saturating_add);
-            freed = freed.combine(before.combine(after, u64::saturating_sub), u64::saturating_add);
-        }
-        Growth { gross, net: gross.combine(freed, u64::saturating_sub) }
+    pub(crate) fn enforced_quotas(&self) -> impl Iterator<Item = &QuotaStatus> {
+        self.quotas().iter().filter(|status| !status.quota.only_warns)
+    }
+
+    fn value_len(&self, key: &[u8]) -> Option<usize> {
+        self.keyspace.get(key).map(|record| record.value_len())
     }
 
     /// Each branch of a flat transaction is a course. A nested one has too many, so each of its
     /// keys gets the longest value that it may have afterwards.
-    fn courses_of<'a>(&self, txn: &'a NestedTxn) -> Vec<Lengths<'a>> {
+    fn courses_of<'a>(&self, txn: &'a NestedTxn) -> Vec<Course<&'a [u8]>> {
         if txn.nested.is_empty() {
             return vec![lengths_after(&txn.root.then), lengths_after(&txn.root.otherwise)];
         }
-        let mut longest = Lengths::new();
+        let mut longest = Course::new();
         for step in txn.steps() {
             if let Step::Put { key, value: Some(value), .. } = step {
-                let current = || self.keyspace.get(key).map(|record| record.value_len());
-                let length = longest.entry(key).or_insert_with(current);
+                let length = longest.entry(&**key).or_insert_with(|| self.value_len(key));
                 *length = Some(value.len()).max(*length);
             }
         }
@@ -145,7 +170,14 @@ impl Store {
     }
 }
 
-fn lengths_after(steps: &[Step]) -> Lengths<'_> {
+fn with_prefix<'a>(
+    course: &'a Course,
+    prefix: &'a Bytes,
+) -> impl Iterator<Item = (&'a Bytes, &'a Option<usize>)> {
+    course.range::<Bytes, _>(prefix..).take_while(move |(key, _)| key.starts_with(prefix))
+}
+
+fn lengths_after(steps: &[Step]) -> Course<&[u8]> {
     let changes = steps.iter().filter_map(|step| match step {
         Step::Put { key, value: Some(value), .. } => Some((&**key, Some(value.len()))),
         Step::Delete(Keys::Key(key)) => Some((&**key, None)),

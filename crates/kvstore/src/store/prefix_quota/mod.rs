@@ -14,7 +14,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 #[cfg(feature = "service")]
-pub(crate) use self::growth::{Growth, Limit, PrefixGrowth};
+pub(crate) use self::growth::{Amount, Limit, PrefixWrites};
 #[cfg(feature = "service")]
 pub(super) use self::table::Quotas;
 use super::command::{Invalid, Words, check_size};
