@@ -228,29 +228,3 @@ fn a_rest_watch_is_not_a_slow_request() {
         top["requests"].as_array()?.iter().any(is_it).then_some(())
     });
 }
-
-#[test]
-fn a_write_that_follows_the_delete_of_its_keys_keeps_their_space() {
-    let cluster = with_quotas(3, "");
-    let gateway = Gateway::of(cluster.server(&cluster.leader()));
-    cluster.sh("kvctl quota set a/ --keys 5").expect_code(0);
-    std::thread::scope(|scope| {
-        for client in 0..12 {
-            scope.spawn(move || {
-                for step in 0..100 {
-                    let key = format!("a/{}", (client + step * (client + 1)) % 11);
-                    match (client + step) % 4 {
-                        0 => _ = gateway.call("/v3/kv/deleterange", &json!({ "key": base64(key) })),
-                        _ => _ = put(gateway, &key, 1),
-                    }
-                }
-            });
-        }
-    });
-    let mut range = json!({ "key": base64("a/"), "range_end": base64("a0"), "count_only": true });
-    let number = |value: &Value| value.as_str().map_or(0, |it| it.parse::<u64>().unwrap());
-    for revision in 2..=number(&gateway.call("/v3/kv/range", &range)["header"]["revision"]) {
-        range["revision"] = revision.into();
-        assert!(number(&gateway.call("/v3/kv/range", &range)["count"]) <= 5, "at {revision}");
-    }
-}

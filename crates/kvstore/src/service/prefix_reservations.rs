@@ -86,3 +86,68 @@ impl PrefixReservations {
         self.totals.get(prefix).copied().unwrap_or_default()
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::store::auth::Caller;
+    use crate::store::nested::{Block, NestedTxn, Step};
+    use crate::store::prefix_quota::{PrefixQuota, QuotaChange};
+    use crate::store::{Action, Extension, FeatureLevel, Keys, LogCommand, SetLease, StoreLimits};
+
+    /// A transaction in which `-k` deletes the key `k`, and `k` puts it.
+    fn txn(steps: &'static str) -> Bytes {
+        let step = |word: &'static str| match word.strip_prefix('-') {
+            Some(key) => Step::Delete(Keys::Key(key.into())),
+            None => Step::Put { key: word.into(), value: Some("v".into()), lease: SetLease::None },
+        };
+        let block = Block { then: steps.split(' ').map(step).collect(), ..Block::default() };
+        Extension::Txn(NestedTxn::new(block)).to_bytes(None)
+    }
+
+    struct Leader(Store, PrefixReservations);
+
+    impl Leader {
+        /// Its keys `a` and `b` fill the quota.
+        fn full() -> Leader {
+            let mut leader = Leader(Store::new(StoreLimits::default()), Default::default());
+            let (prefix, keys_max) = (Bytes::new(), Some(2));
+            let quota = PrefixQuota { prefix, bytes_max: None, keys_max, only_warns: false };
+            leader.apply(&Action::RaiseLevel(FeatureLevel::PURGE).to_bytes(None));
+            leader.apply(&Extension::Quota(QuotaChange::Set(quota)).to_bytes(None));
+            leader.apply(&txn("a b"));
+            leader
+        }
+
+        fn apply(&mut self, command: &Bytes) {
+            self.0.apply(self.0.applied() + 1, command).unwrap();
+        }
+
+        fn admits(&mut self, request: usize, steps: &'static str) -> bool {
+            let command = txn(steps);
+            let mutation = LogCommand::from_bytes(&command).unwrap().mutation;
+            let writes = self.0.prefix_writes(&Caller::Server, &mutation).unwrap();
+            self.1.reserve(&self.0, request, writes).is_ok()
+        }
+    }
+
+    #[test]
+    fn a_put_that_follows_the_delete_of_its_key_keeps_the_space() {
+        let mut leader = Leader::full();
+        assert!(leader.admits(1, "a") && !leader.admits(2, "c"));
+        leader.apply(&txn("-a"));
+        assert!(!leader.admits(2, "c"));
+        leader.1.release(1);
+        assert!(leader.admits(2, "c"));
+    }
+
+    #[test]
+    fn the_space_of_a_deleted_key_is_given_only_once() {
+        let mut leader = Leader::full();
+        assert!(leader.admits(1, "-a c"));
+        assert!(!leader.admits(2, "-a d") && !leader.admits(2, "a"));
+        assert!(leader.admits(2, "b") && leader.admits(3, "-b d"));
+        leader.1.release(1);
+        assert!(leader.admits(1, "a"));
+    }
+}
