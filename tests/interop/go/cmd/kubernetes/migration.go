@@ -246,7 +246,7 @@ func (m *migration) restore(store string) error {
 	}
 	err := onAll(func(n node) error {
 		// The manifests of the two programs change places.
-		return errors.Join(m.follow(n, "restore"), m.on(n, `rm -r /var/lib/etcd.old; cd /etc/kubernetes
+		return errors.Join(m.follow(n, "restore"), m.on(n, `cd /etc/kubernetes
 			mv etcd.yaml.original manifests/etcd.yaml; mv etcd.yaml etcd.yaml.original`))
 	})
 	if err == nil {
