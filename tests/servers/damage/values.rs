@@ -244,6 +244,7 @@ fn a_damaged_dictionary_or_checkpoint_of_a_single_server_costs_nothing() {
     let mut bytes = fs::read(&files[1]).unwrap();
     bytes[..1000].fill(0);
     fs::write(&files[1], bytes).unwrap();
+    let damaged = [&files[0], &files[1]].map(|path| (path, fs::read(path).ok()));
     flip_bit(&filled.files("s1", "own").pop().unwrap(), 500);
     filled.cluster.sh("kvctl wal verify --data s1").expect_code(10);
 
@@ -251,6 +252,10 @@ fn a_damaged_dictionary_or_checkpoint_of_a_single_server_costs_nothing() {
     filled.gateway("s1").wait_until_healthy();
     assert_eq!(filled.unreadable_keys("s1", &filled.keys_at(filled.revision())), [""; 0]);
     filled.cluster.server("s1").events().wait_for_event("snapshot", LIMIT);
+    // If the scrub finds one file first, the other one is replaced by a later checkpoint.
+    eventually("both files to be replaced", LIMIT, || {
+        damaged.iter().all(|(path, bytes)| fs::read(path).ok() != *bytes).then_some(())
+    });
     filled.cluster.server_mut("s1").stop();
     filled.cluster.sh("kvctl wal verify --data s1").expect_code(0);
 
