@@ -8,7 +8,7 @@ use std::sync::Arc;
 use bytes::{Bytes, BytesMut};
 use serde::{Deserialize, Serialize};
 
-use super::frame::{Kind, Message};
+use super::frame::{Kind, Message, postcard_message};
 use crate::store::LeaseId;
 use crate::store::codec::{self, DecodeError};
 
@@ -154,26 +154,5 @@ pub struct Holder {
     pub leases: Vec<LeaseId>,
 }
 
-impl Message for ActivityRequest {
-    const KIND: Kind = Kind::ACTIVITY;
-
-    fn encode_body(&self, out: &mut BytesMut) {
-        codec::append(out, self);
-    }
-
-    fn decode_body(body: &Bytes) -> Result<ActivityRequest, DecodeError> {
-        codec::exact("ActivityRequest", body)
-    }
-}
-
-impl Message for ClusterActivity {
-    const KIND: Kind = Kind::ACTIVITY_REPORT;
-
-    fn encode_body(&self, out: &mut BytesMut) {
-        codec::append(out, self);
-    }
-
-    fn decode_body(body: &Bytes) -> Result<ClusterActivity, DecodeError> {
-        codec::exact("ClusterActivity", body)
-    }
-}
+postcard_message!(ActivityRequest, Kind::ACTIVITY);
+postcard_message!(ClusterActivity, Kind::ACTIVITY_REPORT);

@@ -5,7 +5,7 @@ use std::fmt;
 use bytes::{Bytes, BytesMut};
 use serde::{Deserialize, Serialize};
 
-use super::frame::{Kind, Message};
+use super::frame::{Kind, Message, postcard_message};
 use super::response::RequestOutcome;
 use crate::store::auth::{AuthError, Permission};
 use crate::store::codec::{self, DecodeError};
@@ -124,23 +124,7 @@ pub struct AuthFailure {
     pub outcome: RequestOutcome,
 }
 
-macro_rules! postcard_message {
-    ($message:ident, $kind:ident) => {
-        impl Message for $message {
-            const KIND: Kind = Kind::$kind;
-
-            fn encode_body(&self, out: &mut BytesMut) {
-                codec::append(out, self);
-            }
-
-            fn decode_body(body: &Bytes) -> Result<$message, DecodeError> {
-                codec::exact(stringify!($message), body)
-            }
-        }
-    };
-}
-
-postcard_message!(Login, LOGIN);
-postcard_message!(AuthCall, AUTH);
-postcard_message!(AuthResponse, AUTH_RESPONSE);
-postcard_message!(AuthFailure, AUTH_FAILURE);
+postcard_message!(Login, Kind::LOGIN);
+postcard_message!(AuthCall, Kind::AUTH);
+postcard_message!(AuthResponse, Kind::AUTH_RESPONSE);
+postcard_message!(AuthFailure, Kind::AUTH_FAILURE);

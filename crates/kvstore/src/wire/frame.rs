@@ -201,6 +201,24 @@ pub trait Message: Sized {
     fn decode_body(body: &Bytes) -> Result<Self, DecodeError>;
 }
 
+/// Implements [`Message`] for a type whose body is that type in postcard.
+macro_rules! postcard_message {
+    ($message:ident, $kind:expr) => {
+        impl Message for $message {
+            const KIND: Kind = $kind;
+
+            fn encode_body(&self, out: &mut BytesMut) {
+                codec::append(out, self);
+            }
+
+            fn decode_body(body: &Bytes) -> Result<$message, DecodeError> {
+                codec::exact(stringify!($message), body)
+            }
+        }
+    };
+}
+pub(super) use postcard_message;
+
 /// Appends one message as a frame. Fails, and leaves `out` as it was, only if the frame would be
 /// longer than `frame_bytes_max`.
 pub fn encode<M: Message>(

@@ -1,6 +1,6 @@
 //! The reads of protocol version 4, and the answers that version 3 does not have.
 
-use super::frame::{Kind, Message};
+use super::frame::{Kind, Message, postcard_message};
 use super::lease::{LeasePage, LeaseRequest};
 use super::request::{Consistency, Route, Scan};
 use crate::store::codec::{self, DecodeError, Raw};
@@ -140,23 +140,6 @@ pub enum StoreAnswer {
     Revoked(Revision, u64),
     /// Leases with their time.
     Leases(LeasePage),
-}
-
-/// A message whose body is the type itself in postcard.
-macro_rules! postcard_message {
-    ($message:ident, $kind:expr) => {
-        impl Message for $message {
-            const KIND: Kind = $kind;
-
-            fn encode_body(&self, out: &mut BytesMut) {
-                codec::append(out, self);
-            }
-
-            fn decode_body(body: &Bytes) -> Result<$message, DecodeError> {
-                codec::exact(stringify!($message), body)
-            }
-        }
-    };
 }
 
 postcard_message!(Query, Kind::QUERY);

@@ -4,7 +4,7 @@
 use bytes::{Bytes, BytesMut};
 use serde::{Deserialize, Serialize};
 
-use super::frame::{Kind, Message};
+use super::frame::{Kind, Message, postcard_message};
 use crate::store::codec::{self, DecodeError};
 use crate::store::prefix_quota::{QUOTAS_MAX, QuotaChange, QuotaStatus};
 
@@ -23,26 +23,5 @@ pub struct QuotaReport(
     #[serde(deserialize_with = "codec::at_most::<QUOTAS_MAX, _, _>")] pub Vec<QuotaStatus>,
 );
 
-impl Message for QuotaRequest {
-    const KIND: Kind = Kind::QUOTA;
-
-    fn encode_body(&self, out: &mut BytesMut) {
-        codec::append(out, self);
-    }
-
-    fn decode_body(body: &Bytes) -> Result<QuotaRequest, DecodeError> {
-        codec::exact("QuotaRequest", body)
-    }
-}
-
-impl Message for QuotaReport {
-    const KIND: Kind = Kind::QUOTA_REPORT;
-
-    fn encode_body(&self, out: &mut BytesMut) {
-        codec::append(out, self);
-    }
-
-    fn decode_body(body: &Bytes) -> Result<QuotaReport, DecodeError> {
-        codec::exact("QuotaReport", body)
-    }
-}
+postcard_message!(QuotaRequest, Kind::QUOTA);
+postcard_message!(QuotaReport, Kind::QUOTA_REPORT);
