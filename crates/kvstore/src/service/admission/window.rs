@@ -1,8 +1,8 @@
 //! How many bytes of writes this server lets into the log at a time.
 //!
-//! A write that enters the log waits for all writes before it, whoever has sent them. The window is
-//! therefore only as large as the cluster commits and applies in a short time. It is adjusted once
-//! per *round*: the time until as many bytes have completed as were in flight when the round began.
+//! A write that enters the log waits for the earlier writes of all clients. The window is therefore
+//! only as large as the cluster commits and applies in a short time. It is adjusted once per
+//! *round*: the time until as many bytes have completed as were in flight when the round began.
 
 use std::ops::RangeInclusive;
 use std::time::Duration;
