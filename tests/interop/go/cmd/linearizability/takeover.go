@@ -28,19 +28,24 @@ var (
 	etcds = flag.String("takeover", "",
 		"take over clusters of these programs of etcd, separated by commas, instead of the faults")
 	takeovers = flag.Uint64("takeovers", suite.Pick[uint64](4, 100), "the number of takeovers")
+	earlier   = flag.String("earlier", "",
+		"an earlier release of kvctl, which replaces about half of the members and is then upgraded")
 )
 
 // rollout replaces one member after another, and counts what it does.
 type rollout struct {
 	random                            *rand.Rand
 	stops, kills, returns, kvctlKills int
+	// runsEarlier has the members of the current cluster that run the earlier release.
+	runsEarlier                              map[int]bool
+	earlyUpgrades, lateUpgrades, mixedRounds int
 }
 
 func runTakeovers() error {
 	programs, r, acknowledged := strings.Split(*etcds, ","), rollout{}, 0
 	var pauses []time.Duration
 	for round := *seed; round < *seed+*takeovers; round++ {
-		r.random = rand.New(rand.NewPCG(round, 0))
+		r.random, r.runsEarlier = rand.New(rand.NewPCG(round, 0)), map[int]bool{}
 		options := cluster.Options{
 			System: cluster.Etcd, Binary: programs[round%uint64(len(programs))],
 			Members: []int{3, 5}[r.random.IntN(2)],
@@ -68,6 +73,10 @@ func runTakeovers() error {
 		"%d returns to etcd, kvctl killed %d times; median pause %.1f s, longest %.1f s",
 		len(pauses), acknowledged, r.stops, r.kills, r.returns, r.kvctlKills,
 		pauses[len(pauses)/2].Seconds(), pauses[len(pauses)-1].Seconds())
+	if *earlier != "" {
+		summary.Printf("%d takeovers ended with both releases; %d members were upgraded during "+
+			"a rollout, and %d after it", r.mixedRounds, r.earlyUpgrades, r.lateUpgrades)
+	}
 	return nil
 }
 
@@ -111,7 +120,7 @@ func (r *rollout) run(c *cluster.Cluster, etcd string, plan *prepare.Plan) error
 		for r.random.IntN(2) == 0 {
 			r.sleep(300 * time.Millisecond)
 			r.kvctlKills++
-			if err := c.Restart(order[r.random.IntN(slices.Index(order, i)+1)]); err != nil {
+			if err := r.restart(c, order[r.random.IntN(slices.Index(order, i)+1)]); err != nil {
 				return err
 			}
 		}
@@ -120,7 +129,36 @@ func (r *rollout) run(c *cluster.Cluster, etcd string, plan *prepare.Plan) error
 	if err := c.WaitHealthy(); err != nil {
 		return err
 	}
+	if err := r.upgradeAll(c, order); err != nil {
+		return err
+	}
 	return expectMembers(c, before)
+}
+
+// restart kills kvctl on a member and starts it again. It may upgrade the earlier release.
+func (r *rollout) restart(c *cluster.Cluster, i int) error {
+	if r.runsEarlier[i] && r.random.IntN(3) == 0 {
+		r.earlyUpgrades++
+		delete(r.runsEarlier, i)
+		return c.TakeOver(i)
+	}
+	return c.Restart(i)
+}
+
+func (r *rollout) upgradeAll(c *cluster.Cluster, order []int) error {
+	if count := len(r.runsEarlier); count > 0 && count < c.Size() {
+		r.mixedRounds++
+	}
+	for _, i := range order {
+		if !r.runsEarlier[i] {
+			continue
+		}
+		r.lateUpgrades++
+		if err := errors.Join(c.TakeOver(i), c.WaitHealthy()); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 func (r *rollout) replace(c *cluster.Cluster, i int) error {
@@ -133,6 +171,11 @@ func (r *rollout) replace(c *cluster.Cluster, i int) error {
 		r.sleep(time.Second)
 	} else {
 		r.kills++
+	}
+	delete(r.runsEarlier, i)
+	if *earlier != "" && r.random.IntN(2) == 0 {
+		r.runsEarlier[i] = true
+		return c.Replace(i, *earlier, "etcd")
 	}
 	return c.TakeOver(i)
 }
