@@ -175,10 +175,11 @@ stage_demo() {
     done
 }
 
-# Compares kvctl with etcd, and runs Kubernetes' storage tests.
+# Compares kvctl with etcd, runs Kubernetes' storage tests, and backs up to mocks of the clouds.
 stage_interop_quick() {
     build_programs
-    KVCTL_BIN=$DEBUG/kvctl-under-test tests/interop/run --quick differential kubernetes-storage
+    KVCTL_BIN=$DEBUG/kvctl-under-test tests/interop/run --quick differential kubernetes-storage \
+        backup-clouds
 }
 
 # Injects each fault once under the traffic of etcd's robustness tests.
@@ -199,12 +200,29 @@ stage_faults() {
     FAULT_SEEDS=0..30 cargo_test --test system -- --test-threads 1 bursts::
 }
 
+# back_up_to PROGRAM: runs the fault test of the backup against a server of an object store.
+back_up_to() {
+    OBJECT_STORE_BIN=$1 cargo_test --test servers -- --nocapture extractions_from_an_object_store
+}
+
 # Backs up to MinIO while it is down for a minute, returns errors and lists in pages.
 stage_backup_minio() {
-    local programs
     has micromamba || skip "needs micromamba"
-    programs=$(conda_package minio-server 2025.01.20.14.49.07)
-    MINIO_BIN=$programs/minio cargo_test --test servers -- --nocapture extractions_from_s3
+    back_up_to "$(conda_package minio-server 2025.01.20.14.49.07)/minio"
+}
+
+# Runs the same test with SeaweedFS.
+stage_backup_seaweedfs() {
+    has micromamba || skip "needs micromamba"
+    back_up_to "$(conda_package seaweedfs 4.18)/weed"
+}
+
+# Runs the same test with Azurite, the emulator of Azure Blob Storage.
+stage_backup_azurite() {
+    local prefix=$CARGO_TARGET_DIR/tools/azurite
+    has npm || skip "needs npm"
+    npm install --prefix "$prefix" --ignore-scripts --no-audit --no-fund azurite@3.37.0
+    back_up_to "$prefix/node_modules/.bin/azurite-blob"
 }
 
 # Tests the web UI in Chromium.

@@ -1,14 +1,50 @@
 //! The argument that names an archive.
 
 use std::ffi::OsString;
+use std::fmt;
 use std::path::PathBuf;
+
+const FORMS: &str =
+    "expected a directory, s3://BUCKET/PREFIX, gs://BUCKET/PREFIX or az://CONTAINER/PREFIX";
 
 /// The argument `DEST`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Destination {
     Directory(PathBuf),
-    /// A bucket, and a prefix that is empty or ends with a slash.
-    S3(String, String),
+    Bucket(BucketUrl),
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct BucketUrl {
+    pub(crate) service: Service,
+    pub(crate) bucket: String,
+    /// It is empty or ends with a slash.
+    pub(crate) prefix: String,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Service {
+    S3,
+    Google,
+    Azure,
+}
+
+impl Service {
+    const ALL: [Service; 3] = [Service::S3, Service::Google, Service::Azure];
+
+    fn scheme(self) -> &'static str {
+        match self {
+            Service::S3 => "s3",
+            Service::Google => "gs",
+            Service::Azure => "az",
+        }
+    }
+}
+
+impl fmt::Display for BucketUrl {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(formatter, "{}://{}/{}", self.service.scheme(), self.bucket, self.prefix)
+    }
 }
 
 impl Destination {
@@ -16,29 +52,36 @@ impl Destination {
         let is_scheme = |it: &str| it.chars().all(|it| it.is_ascii_alphanumeric());
         let url = text.to_str().and_then(|it| it.split_once("://")).filter(|it| is_scheme(it.0));
         let Some((scheme, rest)) = url else {
-            return match text.is_empty()
-                || text == "-"
-                || text.as_encoded_bytes().starts_with(b"s3:")
-            {
-                true => Err("expected a directory, or s3://BUCKET/PREFIX".to_owned()),
+            let starts_with = |start: &str| text.as_encoded_bytes().starts_with(start.as_bytes());
+            let is_mistyped_url = ["s3:", "gs:/", "az:/"].into_iter().any(starts_with);
+            return match text.is_empty() || text == "-" || is_mistyped_url {
+                true => Err(FORMS.to_owned()),
                 false => Ok(Destination::Directory(text.into())),
             };
         };
-        if !scheme.eq_ignore_ascii_case("s3") {
-            return Err("expected a directory, or s3://BUCKET/PREFIX; for another service with \
-                        S3's API, add --s3-endpoint URL"
-                .to_owned());
-        }
+        let service = Service::ALL.into_iter().find(|it| scheme.eq_ignore_ascii_case(it.scheme()));
+        let service = service.ok_or_else(|| {
+            format!("{FORMS}; for another service with S3's API, add --s3-endpoint URL")
+        })?;
         let (bucket, prefix) = rest.split_once('/').unwrap_or((rest, ""));
         let is_allowed = |it: char| it.is_ascii_alphanumeric() || "-._".contains(it);
         if bucket.is_empty() || !bucket.chars().all(is_allowed) {
-            return Err("the name of the bucket is invalid; write s3://BUCKET/PREFIX".to_owned());
+            return Err(format!("the name of the bucket is invalid; {FORMS}"));
         }
         let names = prefix.split('/').filter(|name| !name.is_empty());
         if names.clone().any(|name| matches!(name, "." | "..")) {
             return Err("the prefix must not contain `.` or `..` between slashes".to_owned());
         }
-        Ok(Destination::S3(bucket.to_owned(), names.map(|name| format!("{name}/")).collect()))
+        let (bucket, prefix) = (bucket.to_owned(), names.map(|name| format!("{name}/")).collect());
+        Ok(Destination::Bucket(BucketUrl { service, bucket, prefix }))
+    }
+
+    /// The argument that names it.
+    pub(crate) fn argument(&self) -> OsString {
+        match self {
+            Destination::Directory(path) => path.into(),
+            Destination::Bucket(url) => url.to_string().trim_end_matches('/').into(),
+        }
     }
 }
 
@@ -50,10 +93,14 @@ mod tests {
     fn a_destination_is_a_directory_or_a_prefix_in_a_bucket() {
         let parse = |text: &str| Destination::parse(text.into());
         assert_eq!(parse("a/b://c"), Ok(Destination::Directory("a/b://c".into())));
-        assert_eq!(parse("s3://b"), Ok(Destination::S3("b".into(), String::new())));
-        assert_eq!(parse("S3://b//x y/z/"), Ok(Destination::S3("b".into(), "x y/z/".into())));
+        for (text, expected) in
+            [("s3://b", "s3://b/"), ("GS://b//x y/z/", "gs://b/x y/z/"), ("az://b/c", "az://b/c/")]
+        {
+            let Ok(Destination::Bucket(url)) = parse(text) else { panic!("{text}") };
+            assert_eq!(url.to_string(), expected);
+        }
         for invalid in
-            ["", "-", "s3:/b", "gs://b", "https://host/b", "s3://", "s3://a@b/c", "s3://b/../c"]
+            ["", "-", "s3:/b", "gs:/b", "https://host/b", "s3://", "s3://a@b/c", "s3://b/../c"]
         {
             assert!(parse(invalid).is_err(), "{invalid}");
         }

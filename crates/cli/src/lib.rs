@@ -49,6 +49,7 @@ mod failure;
 mod file_kind;
 mod help;
 mod invocation;
+mod key_filter;
 mod key_output;
 mod local_time;
 mod lock;

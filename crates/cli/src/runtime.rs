@@ -3,7 +3,7 @@
 
 use std::future::Future;
 
-use tokio::runtime::{Builder, Runtime};
+use tokio::runtime::{Builder, Handle, Runtime};
 
 use crate::exit::Exit;
 use crate::failure::Failure;
@@ -25,9 +25,19 @@ pub(crate) fn block_on_until_exit(
     std::mem::ManuallyDrop::new(build()?).block_on(future)
 }
 
+/// Starts a runtime on a thread of its own, which runs until the process exits.
+pub(crate) fn background(name: &str) -> Result<Handle, Failure> {
+    let runtime = build()?;
+    let handle = runtime.handle().clone();
+    let run = move || runtime.block_on(std::future::pending::<()>());
+    std::thread::Builder::new().name(name.to_owned()).spawn(run).map_err(cannot_start)?;
+    Ok(handle)
+}
+
 fn build() -> Result<Runtime, Failure> {
-    let runtime = Builder::new_current_thread().enable_all().build();
-    runtime.map_err(|error| {
-        Failure::new(Exit::Unexpected, format!("cannot start the runtime: {error}"))
-    })
+    Builder::new_current_thread().enable_all().build().map_err(cannot_start)
+}
+
+fn cannot_start(error: std::io::Error) -> Failure {
+    Failure::new(Exit::Unexpected, format!("cannot start the runtime: {error}"))
 }

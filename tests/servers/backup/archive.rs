@@ -1,13 +1,14 @@
 //! `kvctl backup`: times, keys, gaps, retention, and what it refuses.
 
-use std::fs;
+use std::io::{BufRead, BufReader, Write};
+use std::{fs, thread};
 
 use rustix::process::Signal;
 use serde_json::Value;
-use verify::cluster::{Background, Cluster, Run, Settings, eventually, free_addresses};
+use verify::cluster::{Background, Cluster, Listener, Run, Settings, eventually, free_addresses};
 
 use super::bucket::{Bucket, Fault};
-use super::{KVCTL, LIMIT, started, write};
+use super::{KVCTL, LIMIT, sh_in, started, write};
 
 /// A test vector of age's specification, and another key.
 const PUBLIC_KEY: &str = "age1zvkyg2lqzraa2lnjvqej32nkuu0ues2s82hzrye869xeexvn73equnujwj";
@@ -18,16 +19,16 @@ const OTHER_KEY: &str =
 
 pub(super) struct Archive {
     variables: String,
-    destination: &'static str,
+    destination: String,
 }
 
 impl Archive {
-    pub(super) fn directory(destination: &'static str) -> Archive {
-        Archive { variables: String::new(), destination }
+    pub(super) fn directory(destination: &str) -> Archive {
+        Archive { variables: String::new(), destination: destination.to_owned() }
     }
 
-    pub(super) fn in_bucket(bucket: &Bucket, destination: &'static str) -> Archive {
-        Archive { variables: bucket.variables(), destination }
+    pub(super) fn in_bucket(bucket: &Bucket, destination: &str) -> Archive {
+        Archive { variables: bucket.variables(), destination: destination.to_owned() }
     }
 
     fn line(&self, command: &str, options: &str) -> String {
@@ -101,6 +102,8 @@ fn a_time_selects_the_state_before_a_mistake_in_both_formats() {
     let extract = |options| archive.command(&cluster, "extract", &format!("x {options}"));
     extract("--rev 4").expect_text(6, "use --rev 3");
     extract("--time '1h ago'").expect_text(13, "before the start of the archive");
+    extract("--time '2099-01-01 9:00'").expect_text(6, "is in the future");
+    archive.command(&cluster, "extract", "now.db --time now").expect_output("revision  3");
     extract("--time soon").expect_text(2, "10m ago");
     cluster.sh("kvctl backup list nothing").expect_text(4, "there is no archive at nothing");
 }
@@ -125,6 +128,11 @@ fn a_wrong_key_and_a_damaged_file_name_the_last_restorable_revision() {
     extract("").expect_text(2, "--identity FILE").expect_text(2, last);
     extract("--identity other").expect_text(2, "can decrypt").expect_text(2, last);
     extract("--identity kv.toml").expect_text(2, "not a file of private age keys");
+    write(&cluster, "public", format!("# a comment\n{PUBLIC_KEY}\n"));
+    extract("--identity public").expect_text(2, "line 2 is a public key");
+    write(&cluster, "short", &PRIVATE_KEY[..60]);
+    let refused = extract("--identity short").expect_text(2, "line 1 is a truncated");
+    assert!(!refused.stderr.contains(&PRIVATE_KEY[..30]));
     extract("--identity other --identity key").expect_text(0, "keys      3");
     archive.command(&cluster, "verify", "").expect_text(0, "only the checksums");
     archive.command(&cluster, "verify", "--identity other").expect_text(2, last);
@@ -310,9 +318,55 @@ fn an_unusable_storage_is_reported_at_the_start() {
     run(&bucket, "s3://other/a").expect_text(1, "NoSuchBucket");
     bucket.set_fault(&cluster, Fault::IgnoresConditions);
     run(&bucket, "s3://backups/a").expect_text(2, "ignores conditional writes");
+    bucket.set_fault(&cluster, Fault::RejectsConditions);
+    run(&bucket, "s3://backups/b").expect_text(1, "does not support conditional writes");
     bucket.set_fault(&cluster, Fault::ReadOnly);
     run(&bucket, "s3://backups/b").expect_text(1, "AccessDenied");
     let line = format!("{} AWS_SECRET_ACCESS_KEY= kvctl backup list s3://b", bucket.variables());
     cluster.sh(&line).expect_text(2, "no credentials");
     cluster.sh("kvctl backup run kv.toml").expect_text(1, "Not a directory");
+}
+
+#[test]
+fn a_backup_continues_if_the_storage_refuses_requests_for_missing_objects() {
+    let (cluster, mut bucket) = (started(1), Bucket::in_memory());
+    bucket.set_fault(&cluster, Fault::HidesMissing);
+    let archive = Archive::in_bucket(&bucket, "s3://backups");
+    let backup = archive.run(&cluster, "--interval 50ms");
+    backup.wait_for_text("wrote a base");
+    bucket.set_fault(&cluster, Fault::ExpiredToken);
+    cluster.sh("kvctl set a 1").expect_code(0);
+    backup.wait_for_text("/log/");
+    backup.wait_for_text("requests/ping");
+    let printed = backup.wait_for_text("ExpiredToken; renew the credentials");
+    assert!(!printed.contains("Bad Request"), "{printed}");
+    bucket.set_fault(&cluster, Fault::HidesMissing);
+    wait_for_revision(&cluster, &archive, 2);
+    archive.command(&cluster, "run", "--new-base").expect_text(0, "running backup wrote a base");
+}
+
+#[test]
+fn a_versioned_bucket_gets_a_warning() {
+    let (cluster, mut bucket) = (started(1), Bucket::in_memory());
+    bucket.set_fault(&cluster, Fault::Versioned);
+    let backup = Archive::in_bucket(&bucket, "s3://backups").run(&cluster, "");
+    backup.wait_for_text("--keep frees no space");
+}
+
+#[test]
+fn a_backup_of_etcd_says_that_it_needs_kvctl() {
+    // Like etcd, it waits for the end of a line.
+    let etcd = Listener::serve(free_addresses(1)[0], |stream| {
+        thread::spawn(move || {
+            let mut lines = BufReader::new(&stream).split(b'\n').map_while(Result::ok);
+            if lines.any(|line| line.starts_with(b"GET /version")) {
+                let _ = (&stream).write_all(b"HTTP/1.0 200 OK\r\n\r\n{\"etcdserver\":\"3.7.4\"}");
+            }
+        });
+    });
+    let (address, directory) = (etcd.as_ref().unwrap().address(), tempfile::tempdir().unwrap());
+    let line = format!("kvctl --endpoints {address} backup run archive");
+    sh_in(directory.path(), &line)
+        .expect_text(3, "is etcd")
+        .expect_text(3, "etcdctl snapshot save");
 }

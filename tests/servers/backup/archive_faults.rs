@@ -174,11 +174,21 @@ fn extractions_from_a_directory_equal_the_history() {
 }
 
 #[test]
-fn extractions_from_s3_equal_the_history() {
+fn extractions_from_an_object_store_equal_the_history() {
+    check_bucket(Bucket::maybe_real);
+}
+
+#[test]
+fn extractions_from_google_equal_the_history() {
+    check_bucket(Bucket::google);
+}
+
+fn check_bucket(create: fn(&Cluster) -> Bucket) {
     let mut cluster = started(3);
-    let mut bucket = Bucket::maybe_real(&cluster);
-    let archive = Archive::in_bucket(&bucket, "'s3://backups/my cluster/'");
-    // MinIO lists 1,000 objects in a page.
+    let mut bucket = create(&cluster);
+    let destination = format!("'{}://backups/my cluster/'", bucket.scheme());
+    let archive = Archive::in_bucket(&bucket, &destination);
+    // A real server lists up to 1,000 objects in a page.
     let (outage, settings) = match bucket.is_real() {
         true => (Duration::from_mins(1), ("--interval 10ms", 100)),
         false => (Duration::ZERO, ("--interval 300ms", sweep::size(10, 3))),
@@ -193,4 +203,12 @@ fn extractions_from_s3_equal_the_history() {
         bucket.set_fault(cluster, if round == 0 { Fault::None } else { Fault::Flaky });
     });
     assert!(bucket.further_pages() > 0, "no list had a second page");
+    let line = format!("{} kvctl backup run {destination}", bucket.variables_with_key());
+    let _backup = cluster.background(&format!("{line} --keep 1s"));
+    eventually("old bases to expire", 2 * LIMIT, || {
+        let ranges = wait_for_revision(&cluster, &archive, 1);
+        (ranges[0]["bases"].as_array()?.len() == 1).then_some(())
+    });
+    // A second backup sees that the first one deletes its request.
+    archive.command(&cluster, "run", "--new-base").expect_text(0, "running backup wrote a base");
 }

@@ -5,6 +5,7 @@ mod archive_faults;
 mod bad_snapshots;
 mod bucket;
 mod export_import;
+mod history;
 mod replaced;
 mod restore;
 mod revert;

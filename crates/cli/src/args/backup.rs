@@ -3,17 +3,16 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use bytes::Bytes;
-use clap::builder::{OsStringValueParser, TypedValueParser};
 use clap::{ArgGroup, Args, Subcommand};
 use kvstore::Revision;
 
-use super::completes::Completes;
+use super::history::KeyFilterArgs;
 use super::lease::FenceArgs;
 use super::recovery::SnapshotFormat;
+use super::source::{ReadArchiveArgs, StorageArgs, destination};
 use super::values;
 use crate::destination::Destination;
-use crate::local_time;
+use crate::local_time::{self, TimePoint};
 
 /// `backup`.
 #[derive(Args, Debug)]
@@ -58,42 +57,17 @@ It needs neither a cluster nor a key. It reads few files, so only `verify` finds
 /// Which archive.
 #[derive(Args, Debug)]
 pub(crate) struct ArchiveArgs {
-    /// The archive: a directory, or s3://BUCKET/PREFIX
+    /// The archive: a directory, s3://BUCKET/PREFIX, gs://BUCKET/PREFIX or az://CONTAINER/PREFIX
     #[arg(value_name = "DEST", value_parser = destination())]
     destination: Destination,
     #[command(flatten)]
-    s3: S3Args,
+    storage: StorageArgs,
 }
 
 impl ArchiveArgs {
-    pub(crate) fn source(&self) -> (&Destination, &S3Args) {
-        (&self.destination, &self.s3)
+    pub(crate) fn source(&self) -> (&Destination, &StorageArgs) {
+        (&self.destination, &self.storage)
     }
-}
-
-/// How S3 is reached.
-#[derive(Args, Debug)]
-pub(crate) struct S3Args {
-    /// URL of a service with S3's API [default: AWS_ENDPOINT_URL, or Amazon S3]
-    #[arg(long, value_name = "URL")]
-    pub(crate) s3_endpoint: Option<String>,
-    /// AWS credentials file [default: AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY]
-    #[arg(long, value_name = "FILE")]
-    pub(crate) s3_credentials: Option<PathBuf>,
-}
-
-impl S3Args {
-    pub(crate) fn is_given(&self) -> bool {
-        self.s3_endpoint.is_some() || self.s3_credentials.is_some()
-    }
-}
-
-/// How an archive is decrypted.
-#[derive(Args, Debug, Default)]
-pub(crate) struct ReadArchiveArgs {
-    /// File with a private age key, for an encrypted archive; may be repeated
-    #[arg(long, value_name = "FILE")]
-    pub(crate) identity: Vec<PathBuf>,
 }
 
 /// `backup run`.
@@ -170,8 +144,8 @@ pub(crate) struct ExtractArgs {
     #[arg(long, value_name = "N", value_parser = revision, conflicts_with = "time")]
     pub(crate) rev: Option<Revision>,
     /// Extract the state at this time, such as '2026-12-27 14:05' or '10m ago'
-    #[arg(long, value_name = "TIME", value_parser = local_time::parse)]
-    pub(crate) time: Option<u64>,
+    #[arg(long, value_name = "TIME", value_parser = local_time::parse_point)]
+    pub(crate) time: Option<TimePoint>,
     /// Format of the file
     #[arg(long, value_enum, default_value_t)]
     pub(crate) format: SnapshotFormat,
@@ -188,22 +162,21 @@ Examples:
   kvctl revert --prefix app/ --rev 1041
   kvctl revert --prefix app/ --rev 1041 --dry-run
   kvctl revert --prefix app/ --time '10m ago' --from /mnt/backup/kvctl
+  kvctl revert --prefix /registry/ --namespace shop --rev 1041 --from s3://backups/kvctl
 
 It lists the keys that it would create (+), change (~) and delete (-), and asks for confirmation.
 A key that changes after that list is left alone, and the exit code is then 5. A key whose lease
 has ended is skipped (!). The keys are written one by one, as new revisions."
 )]
 pub(crate) struct RevertArgs {
-    /// Revert the keys with this prefix
-    #[arg(long, value_name = "PREFIX", value_parser = values::raw())]
-    #[arg(add = Completes::Keys)]
-    pub(crate) prefix: Bytes,
+    #[command(flatten)]
+    pub(crate) keys: KeyFilterArgs,
     /// Return to the state at this revision, which is one before the mistake
     #[arg(long, value_name = "N", value_parser = revision)]
     pub(crate) rev: Option<Revision>,
     /// Return to the state at this time; needs --from
-    #[arg(long, value_name = "TIME", value_parser = local_time::parse, requires = "from")]
-    pub(crate) time: Option<u64>,
+    #[arg(long, value_name = "TIME", value_parser = local_time::parse_point, requires = "from")]
+    pub(crate) time: Option<TimePoint>,
     /// Read that state from an archive [default: the history of the cluster]
     #[arg(long, value_name = "DEST", value_parser = destination())]
     pub(crate) from: Option<Destination>,
@@ -211,15 +184,11 @@ pub(crate) struct RevertArgs {
     #[arg(long)]
     pub(crate) dry_run: bool,
     #[command(flatten)]
-    pub(crate) s3: S3Args,
+    pub(crate) storage: StorageArgs,
     #[command(flatten)]
-    pub(crate) keys: ReadArchiveArgs,
+    pub(crate) identities: ReadArchiveArgs,
     #[command(flatten)]
     pub(crate) fences: FenceArgs,
-}
-
-fn destination() -> impl TypedValueParser<Value = Destination> {
-    OsStringValueParser::new().try_map(Destination::parse)
 }
 
 fn revision(text: &str) -> Result<Revision, &'static str> {

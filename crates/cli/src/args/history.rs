@@ -9,8 +9,12 @@ use kvstore::store::command::CommandLimits;
 use kvstore::{Keys, List, Revision};
 
 use super::completes::Completes;
+use super::source::{ReadArchiveArgs, StorageArgs, destination};
 use super::values;
+use crate::destination::Destination;
 use crate::failure::Failure;
+use crate::key_filter::KeyFilter;
+use crate::local_time;
 
 /// The revision that a read is about.
 #[derive(Args, Clone, Copy, Debug)]
@@ -64,6 +68,30 @@ impl KeysArgs {
     }
 }
 
+/// Keys that may be limited to a namespace of Kubernetes.
+#[derive(Args, Debug)]
+pub(crate) struct KeyFilterArgs {
+    #[command(flatten)]
+    keys: KeysArgs,
+    /// Select only this Kubernetes namespace and its objects; use it with --prefix /registry/
+    #[arg(long, value_name = "NAME", value_parser = namespace)]
+    namespace: Option<String>,
+}
+
+impl KeyFilterArgs {
+    pub(crate) fn selected(&self) -> Result<KeyFilter, Failure> {
+        Ok(KeyFilter { keys: self.keys.selected()?, namespace: self.namespace.clone() })
+    }
+}
+
+fn namespace(text: &str) -> Result<String, &'static str> {
+    let is_allowed = |it: char| it.is_ascii_lowercase() || it.is_ascii_digit() || it == '-';
+    match !text.is_empty() && text.chars().all(is_allowed) {
+        true => Ok(text.to_owned()),
+        false => Err("the name of a namespace has only lowercase letters, digits and hyphens"),
+    }
+}
+
 /// `watch`.
 #[derive(Args, Debug)]
 #[command(after_help = include_str!("../help/watch.txt"))]
@@ -97,7 +125,7 @@ pub(crate) struct WatchArgs {
 }
 
 /// What a change did.
-#[derive(Clone, Copy, Debug, ValueEnum)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(crate) enum EventType {
     Put,
     Delete,
@@ -108,16 +136,32 @@ pub(crate) enum EventType {
 #[command(after_help = include_str!("../help/history.txt"))]
 pub(crate) struct HistoryArgs {
     #[command(flatten)]
-    pub(crate) keys: KeysArgs,
+    pub(crate) keys: KeyFilterArgs,
     /// Start at this revision (inclusive); 0 means all retained history
     #[arg(long, value_name = "N", default_value_t = 0)]
     pub(crate) rev: u64,
     /// Show only the oldest N changes
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
     pub(crate) limit: Option<u64>,
+    /// Show only changes of this type
+    #[arg(long, value_name = "TYPE", value_enum)]
+    pub(crate) only: Option<EventType>,
     /// Read the local state of any server; the result may be stale
-    #[arg(long)]
+    #[arg(long, conflicts_with = "from")]
     pub(crate) stale: bool,
+    /// Read the changes from an archive [default: the history of the cluster]
+    #[arg(long, value_name = "DEST", value_parser = destination())]
+    pub(crate) from: Option<Destination>,
+    /// Start at this time, such as '14:05' or '2h ago'; needs --from
+    #[arg(long, value_name = "TIME", value_parser = local_time::parse, requires = "from")]
+    pub(crate) since: Option<u64>,
+    /// Stop at this time; needs --from
+    #[arg(long, value_name = "TIME", value_parser = local_time::parse, requires = "from")]
+    pub(crate) until: Option<u64>,
+    #[command(flatten)]
+    pub(crate) storage: StorageArgs,
+    #[command(flatten)]
+    pub(crate) identities: ReadArchiveArgs,
 }
 
 /// `compact`.

@@ -17,6 +17,7 @@ mod lease;
 mod lock;
 mod other_stores;
 mod recovery;
+mod source;
 mod usage;
 mod values;
 pub(crate) mod variables;
@@ -35,8 +36,8 @@ pub(crate) use auth::{
     AccessArg, AuthArgs, AuthCommand, RoleArgs, RoleCommand, UserArgs, UserCommand,
 };
 pub(crate) use backup::{
-    ArchiveArgs, BackupArgs, BackupCommand, BackupRunArgs, ExtractArgs, ReadArchiveArgs,
-    RevertArgs, S3Args, VerifyArchiveArgs,
+    ArchiveArgs, BackupArgs, BackupCommand, BackupRunArgs, ExtractArgs, RevertArgs,
+    VerifyArchiveArgs,
 };
 pub(crate) use cert::{CertArgs, CertCommand, CertFileArgs, IssueArgs};
 pub(crate) use clients::{QuotaArgs, QuotaCommand, TopArgs};
@@ -62,6 +63,7 @@ pub(crate) use recovery::{
     HashCheckArgs, RecoverArgs, RestoreArgs, SaveArgs, SnapshotArgs, SnapshotCommand,
     SnapshotFileArgs, SnapshotFormat, SnapshotShowArgs,
 };
+pub(crate) use source::{ReadArchiveArgs, StorageArgs};
 pub(crate) use usage::DuArgs;
 pub(crate) use values::{ValueSource, io_threads as parse_io_threads, ttl as parse_ttl};
 pub(crate) use wal::{DumpArgs, LogLocationArgs, RepairArgs, WalArgs, WalCommand};
@@ -405,7 +407,7 @@ fn matches(parser: clap::Command, line: &CommandLine<'_>) -> Result<ArgMatches, 
     };
     let parser = parser.mut_subcommands(|part| match part.get_name() {
         // Both bounds have been looked at: neither is an option.
-        "get" | "history" | "watch" if line.has_dashed_bound() => {
+        "get" | "history" | "revert" | "watch" if line.has_dashed_bound() => {
             part.mut_arg("range", |range| range.allow_hyphen_values(true))
         }
         _ => part,

@@ -1,6 +1,5 @@
 //! Reads and writes the files of an archive, and retries while its storage is unavailable.
 
-use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::io::{self, Cursor, Read};
 use std::str::FromStr;
@@ -20,7 +19,7 @@ use super::keys::Keys;
 use super::layout::{Base, FileName, Segment, SegmentId};
 use super::prefetch::prefetch;
 use super::storage::{self, Created, Page, Storage, StorageError};
-use crate::args::{ReadArchiveArgs, S3Args};
+use crate::args::{ReadArchiveArgs, StorageArgs};
 use crate::destination::Destination;
 use crate::failure::Failure;
 use crate::quote::quoted;
@@ -67,12 +66,12 @@ impl Archive {
     }
 
     pub(super) fn open(
-        (destination, s3): (&Destination, &S3Args),
+        (destination, storage): (&Destination, &StorageArgs),
         args: &ReadArchiveArgs,
         console: &Console,
     ) -> Result<Arc<Archive>, Failure> {
         let keys = Keys::for_reading(&args.identity)?;
-        Ok(Archive::new(storage::open(destination, s3)?, keys, console.clone()))
+        Ok(Archive::new(storage::open(destination, storage)?, keys, console.clone()))
     }
 
     pub(super) fn retry_forever(&self) {
@@ -188,12 +187,17 @@ impl Archive {
     }
 
     pub(super) fn try_create(&self, path: &str, file: &[u8]) -> Result<Created, ArchiveError> {
-        let is_retry = Cell::new(false);
-        // A server may refuse a large file that exists by closing the connection.
-        self.request(path, |storage| match is_retry.replace(true) && storage.exists(path)? {
-            true => Ok(Created::Exists),
-            false => storage.create(path, file),
+        self.request(path, |storage| match storage.create(path, file) {
+            // A server may refuse a large file that exists by closing the connection.
+            Err(error) if error.is_transient && storage.exists(path).unwrap_or(false) => {
+                Ok(Created::Exists)
+            }
+            created => created,
         })
+    }
+
+    pub(super) fn keeps_removed_files(&self) -> bool {
+        self.storage.keeps_removed_files()
     }
 
     /// Creates a file. If it exists with the same bytes, an earlier attempt has succeeded.

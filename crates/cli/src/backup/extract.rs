@@ -15,7 +15,8 @@ use crate::snapshot::{Console, NewSnapshot};
 
 pub(super) async fn run(console: Console, args: ExtractArgs) -> Result<(), Failure> {
     let ExtractArgs { archive, file, keys, rev, time, format } = args;
-    let target = rev.map(Target::Revision).or(time.map(Target::Time)).unwrap_or(Target::Latest);
+    let target = Target::new(rev, time);
+    let time = if let Target::Time(time_ms) = target { Some(time_ms) } else { None };
     let signals = Signals::listen()?;
     let output = NewSnapshot::create(&file)?;
     let (directory, progress) = (output.directory(), console.clone());

@@ -13,6 +13,9 @@ use crate::text_lines::read_small_file;
 /// A post-quantum key has about 2,000 characters. This is the length of a classic one.
 const RECIPIENT_NAME_CHARACTERS: usize = 62;
 
+/// A private key.
+type Identity = Box<dyn age::Identity + Send + Sync>;
+
 /// A public key.
 struct Recipient {
     name: String,
@@ -22,24 +25,28 @@ struct Recipient {
 #[derive(Default)]
 pub(super) struct Keys {
     recipients: Vec<Recipient>,
-    identities: Vec<Box<dyn age::Identity + Send + Sync>>,
+    identities: Vec<Identity>,
 }
 
 impl Keys {
     pub(super) fn for_writing(recipients: &[String]) -> Result<Keys, Failure> {
         let recipients = recipients.iter().map(|text| parse_recipient(text.trim()));
-        Ok(Keys { recipients: recipients.collect::<Result<_, _>>()?, identities: Vec::new() })
+        let keys = Keys { recipients: recipients.collect::<Result<_, _>>()?, ..Keys::default() };
+        if keys.encrypts() && keys.encrypt(&[], &mut Vec::new()).is_err() {
+            return Err(Failure::usage("--recipient has both classic and post-quantum keys")
+                .detail("age refuses that, because the classic key would weaken the other")
+                .hint("use only keys that start with age1pq1, or only the others"));
+        }
+        Ok(keys)
     }
 
     pub(super) fn for_reading(files: &[PathBuf]) -> Result<Keys, Failure> {
         let mut keys = Keys::default();
         for path in files {
             let text = read_small_file(path).map_err(Failure::usage)?;
-            let lines = Vec::from_iter(text.lines().map(str::trim)).join("\n");
-            let file = IdentityFile::from_buffer(lines.as_bytes()).ok();
-            let found = file.and_then(|it| it.into_identities().ok()).filter(|it| !it.is_empty());
-            keys.identities.extend(found.ok_or_else(|| {
+            keys.identities.extend(parse_identities(&text).map_err(|problem| {
                 Failure::usage(format!("{} is not a file of private age keys", path.display()))
+                    .detail(problem)
                     .hint("use the file that age-keygen wrote; its keys start with AGE-SECRET-KEY-")
             })?);
         }
@@ -87,6 +94,26 @@ impl Keys {
     }
 }
 
+/// The error does not repeat a line, which may be most of a private key.
+fn parse_identities(text: &str) -> Result<Vec<Identity>, String> {
+    let mut identities = Vec::new();
+    for (number, line) in (1..).zip(text.lines().map(str::trim)) {
+        let file = IdentityFile::from_buffer(line.as_bytes()).ok();
+        let problem = match line {
+            _ if line.starts_with("age1") => "is a public key",
+            _ if line.starts_with("AGE-SECRET-KEY-") => "is a truncated or mistyped private key",
+            _ if line.starts_with("AGE-PLUGIN-") => "needs a plugin, which kvctl does not support",
+            _ if line.contains("age-encryption.org") || line.contains("AGE ENCRYPTED FILE") => {
+                "begins an encrypted file; decrypt it with `age --decrypt`"
+            }
+            _ => "is neither a key nor a comment",
+        };
+        let found = file.and_then(|it| it.into_identities().ok());
+        identities.extend(found.ok_or_else(|| format!("line {number} {problem}"))?);
+    }
+    if identities.is_empty() { Err("it has no key".to_owned()) } else { Ok(identities) }
+}
+
 /// The error does not repeat the text, which may be a private key.
 #[expect(deprecated, reason = "most existing keys of age are classic ones")]
 fn parse_recipient(text: &str) -> Result<Recipient, Failure> {
@@ -98,4 +125,18 @@ fn parse_recipient(text: &str) -> Result<Recipient, Failure> {
             .hint("print the public key of a key file: age-keygen -y FILE")
     })?;
     Ok(Recipient { name: text.chars().take(RECIPIENT_NAME_CHARACTERS).collect(), key })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::Keys;
+
+    #[test]
+    fn classic_and_post_quantum_recipients_are_refused_together() {
+        let classic = "age1zvkyg2lqzraa2lnjvqej32nkuu0ues2s82hzrye869xeexvn73equnujwj".to_owned();
+        let post_quantum = age::pq::Identity::generate().to_public().to_string();
+        assert!(Keys::for_writing(std::slice::from_ref(&post_quantum)).is_ok());
+        let failure = Keys::for_writing(&[classic, post_quantum]).err().unwrap();
+        assert!(failure.to_string().contains("both classic and post-quantum"), "{failure}");
+    }
 }

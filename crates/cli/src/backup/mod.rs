@@ -2,11 +2,13 @@
 //! can be restored. `docs/decisions/backup.md#continuous-backup` explains the design.
 //!
 //! Reading order: `layout` names the files, `envelope` encodes one, `storage` stores it, and
-//! `archive` combines the three. `run` writes an archive. `catalog` finds what it can restore, and
-//! `replay` restores it. `list`, `verify` and `extract` are the commands that read it.
+//! `archive` combines the three. `run` writes an archive. `catalog` finds what it can restore,
+//! `replay` restores it, and `changes` lists what it has changed. `list`, `verify` and `extract`
+//! are the commands that read it.
 
 mod archive;
 mod catalog;
+mod changes;
 mod envelope;
 mod error;
 mod extract;
@@ -21,6 +23,7 @@ mod storage;
 mod tests;
 mod verify;
 
+pub(crate) use self::changes::{ArchivedRevision, ChangeQuery, read_changes};
 pub(crate) use self::replay::{Target, restore};
 use crate::args::{BackupCommand, Global};
 use crate::failure::Failure;

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
-use kvstore::wire::feed::{Changes, Moment};
+use kvstore::wire::feed::{Changes, FeedEntry, Moment};
 use kvstore::{Replay, Revision};
 use raft::node::{Configuration, Index, Position, SnapshotPoint, Term};
 
@@ -15,11 +15,12 @@ use super::catalog::{Catalog, Range};
 use super::error::ArchiveError;
 use super::layout::{Base, FileName, Segment};
 use super::prefetch::prefetch;
-use crate::args::{ReadArchiveArgs, S3Args};
+use crate::args::{ReadArchiveArgs, StorageArgs};
 use crate::destination::Destination;
 use crate::exit::Exit;
 use crate::failure::Failure;
-use crate::local_time::{describe, local, revision_and_time};
+use crate::local_time::{TimePoint, describe, local, revision_and_time};
+use crate::quote::quoted;
 use crate::scratch::scratch_for;
 use crate::snapshot::Console;
 
@@ -34,6 +35,19 @@ pub(crate) enum Target {
 }
 
 impl Target {
+    /// The target of `--rev` and `--time`.
+    pub(crate) fn new(revision: Option<Revision>, time: Option<TimePoint>) -> Target {
+        match (revision, time) {
+            (Some(revision), _) => Target::Revision(revision),
+            (None, Some(TimePoint::At(time_ms))) => Target::Time(time_ms),
+            (None, Some(TimePoint::Now) | None) => Target::Latest,
+        }
+    }
+
+    fn is_in_the_future(self) -> bool {
+        matches!(self, Target::Time(it) if u128::from(it) > kvstore::clock::unix_time().as_millis())
+    }
+
     fn is_at_or_after(self, moment: Moment) -> bool {
         match self {
             Target::Latest => true,
@@ -63,7 +77,7 @@ impl Target {
 /// Restores a state, and returns it with the ID of its cluster. Its large values are kept in a
 /// temporary file in `scratch`.
 pub(crate) fn restore(
-    source: (&Destination, &S3Args),
+    source: (&Destination, &StorageArgs),
     keys: &ReadArchiveArgs,
     target: Target,
     (scratch, console): (&Path, &Console),
@@ -160,6 +174,14 @@ fn select_range<'a>(
         (Some(_), None) if after.is_none() && !before.is_some_and(is_at_end) => {
             Failure::new(Exit::Compacted, "the changes after the last gap have no base yet")
         }
+        // A hint must not offer the latest revision, which contains the mistake.
+        (Some(range), None) if is_at_end(range) && target.is_in_the_future() => {
+            let archive = quoted(archive.location(""));
+            return Err(Failure::new(Exit::Refused, format!("{wanted} is in the future"))
+                .hint("check the date and the time zone")
+                .hint(format!("to find the time, run: kvctl history --prefix '' --from {archive}"))
+                .field("last_restorable_revision", range.last.revision.0));
+        }
         (Some(range), None) if is_at_end(range) => {
             Failure::new(Exit::Refused, format!("the archive does not reach {wanted} yet"))
                 .detail(format!("it is complete until {}", local(range.until_ms)))
@@ -191,7 +213,7 @@ fn select_range<'a>(
 }
 
 /// Separates invalid data, for which `damaged` makes the error, from a failure of this machine.
-fn classify<T>(
+pub(super) fn classify<T>(
     result: io::Result<T>,
     damaged: impl FnOnce(String) -> ArchiveError,
 ) -> Result<Result<T, ArchiveError>, Failure> {
@@ -203,7 +225,7 @@ fn classify<T>(
     }
 }
 
-fn load(
+pub(super) fn load(
     archive: &Arc<Archive>,
     (base, cluster_id): (&Base, &str),
     scratch: &Path,
@@ -255,6 +277,18 @@ fn follow(
     Ok(progress.best)
 }
 
+/// The entries of a segment that a replay has not applied yet.
+pub(super) fn entries_after<'a>(
+    replay: &Replay,
+    segment: &Segment,
+    changes: &'a Changes,
+) -> io::Result<impl Iterator<Item = &'a FeedEntry> + use<'a>> {
+    let known = replay.store().applied().checked_sub(segment.after).ok_or_else(|| {
+        io::Error::new(ErrorKind::InvalidData, "it does not continue the previous segment")
+    })?;
+    Ok(changes.entries.iter().skip(known as usize))
+}
+
 /// A replay on its way to a target.
 struct Progress {
     replay: Replay,
@@ -279,11 +313,9 @@ impl Progress {
     fn apply(&mut self, segment: &Segment, changes: &Changes) -> io::Result<()> {
         let invalid = |why: &str| io::Error::new(ErrorKind::InvalidData, why);
         let (target, applied) = (self.target, self.replay.store().applied());
-        let known = applied.checked_sub(segment.after);
-        let known = known.ok_or_else(|| invalid("it does not continue the previous segment"))?;
         let mut moments = changes.moments.iter().filter(|it| it.index > applied).peekable();
         let chosen = moments.clone().rfind(|it| target.is_at_or_after(**it)).map(|it| it.index);
-        for entry in changes.entries.iter().skip(known as usize) {
+        for entry in entries_after(&self.replay, segment, changes)? {
             self.replay.apply(entry)?;
             let (index, revision) = (self.replay.store().applied(), self.replay.store().revision());
             if target == Target::Revision(revision) {

@@ -59,6 +59,11 @@ impl Console {
         }
     }
 
+    /// Hides the progress bar while `print` writes to the terminal.
+    pub(crate) fn suspend<T>(&self, print: impl FnOnce() -> T) -> T {
+        self.bar.suspend(print)
+    }
+
     /// Prints a warning, unless `-q` was given.
     pub(crate) fn warn(&self, text: &str) {
         // If stderr is gone, the user cannot be told.

@@ -5,6 +5,7 @@
 //! file passes the results of the others to it. A second `backup run` only makes `requests`.
 
 mod base;
+mod etcd;
 mod feed;
 mod metrics;
 mod requests;
@@ -59,8 +60,8 @@ const BASE_PAUSE_MAX: Duration = Duration::from_mins(5);
 
 pub(super) async fn run(global: &Global, args: BackupRunArgs) -> Result<(), Failure> {
     let keys = Keys::for_writing(&args.recipient)?;
-    let (destination, s3) = args.archive.source();
-    let archive = Archive::new(storage::open(destination, s3)?, keys, global.into());
+    let (destination, options) = args.archive.source();
+    let archive = Archive::new(storage::open(destination, options)?, keys, global.into());
     let mut signals = Signals::listen()?;
     let metrics = Arc::new(Metrics::new(Arc::clone(&archive)));
     if let Some(address) = &args.metrics {

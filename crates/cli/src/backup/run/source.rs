@@ -51,7 +51,10 @@ impl Source {
             ErrorKind::Refused => Failure::from(error).with_exit(Exit::Unreachable),
             _ => error.into(),
         });
-        let cluster_id = page?.cluster_id;
+        let cluster_id = match page {
+            Ok(page) => page.cluster_id,
+            Err(failure) => return Err(super::etcd::explain(failure, &context).await),
+        };
         let servers = context.servers().chunks(1).map(|server| {
             context.another_client(server, Redirect::Never).map(|client| client.cluster())
         });

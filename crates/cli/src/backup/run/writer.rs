@@ -302,14 +302,26 @@ impl Writer {
             }
             return Err(ArchiveError::Conflict(self.archive.location(&id.path())).into());
         }
-        if !std::mem::replace(&mut self.has_checked_storage, true)
-            && self.archive.try_create(&id.path(), &self.file)? == Created::New
-        {
-            return Err(Failure::usage("the storage ignores conditional writes (If-None-Match)")
-                .detail("without them, two backups could corrupt the archive")
-                .hint("upgrade the storage, or back up to a directory"));
+        if !std::mem::replace(&mut self.has_checked_storage, true) {
+            self.check_storage(id)?;
         }
         (self.head, self.written_at) = (Some((id, segment)), Instant::now());
+        Ok(())
+    }
+
+    /// Checks the storage with the segment that has just been written.
+    fn check_storage(&self, id: SegmentId) -> Result<(), Failure> {
+        if self.archive.try_create(&id.path(), &self.file)? == Created::New {
+            return Err(Failure::usage("the storage ignores conditional writes (If-None-Match)")
+                .detail("without them, two backups could corrupt the archive")
+                .hint("upgrade the storage, or back up to a directory; for Google, write gs://"));
+        }
+        if self.archive.keeps_removed_files() {
+            self.archive.console.warn(
+                "the bucket has versioning, so --keep frees no space unless a lifecycle rule \
+                 deletes noncurrent versions; see: kvctl help backup",
+            );
+        }
         Ok(())
     }
 }

@@ -1,13 +1,11 @@
-//! Where an archive is: in a directory, or in a bucket of S3.
+//! Where an archive is: in a directory, or in an object store.
 
-mod credentials;
+mod cloud;
 mod directory;
-mod s3;
-mod signature;
 
 use self::directory::Directory;
-use crate::args::S3Args;
-use crate::destination::Destination;
+use crate::args::StorageArgs;
+use crate::destination::{Destination, Service};
 use crate::failure::Failure;
 
 #[derive(Debug)]
@@ -51,17 +49,27 @@ pub(super) trait Storage: Send + Sync {
 
     /// Removes a file, if it exists.
     fn remove(&self, path: &str) -> Result<(), StorageError>;
+
+    /// Whether the last created file has shown that a removal frees no space.
+    fn keeps_removed_files(&self) -> bool {
+        false
+    }
 }
 
-pub(super) fn open(destination: &Destination, args: &S3Args) -> Result<Box<dyn Storage>, Failure> {
-    Ok(match destination {
+pub(super) fn open(
+    destination: &Destination,
+    args: &StorageArgs,
+) -> Result<Box<dyn Storage>, Failure> {
+    match destination {
         Destination::Directory(_) if args.is_given() => {
-            return Err(Failure::usage(
-                "an option for S3 was given, but DEST is a local directory",
-            )
-            .hint("write DEST as s3://BUCKET/PREFIX"));
+            Err(Failure::usage("an option for a bucket was given, but DEST is a local directory")
+                .hint("write DEST as s3://BUCKET/PREFIX"))
         }
-        Destination::Directory(path) => Box::new(Directory(path.clone())),
-        Destination::S3(bucket, prefix) => Box::new(s3::Bucket::new(bucket, prefix, args)?),
-    })
+        Destination::Directory(path) => Ok(Box::new(Directory(path.clone()))),
+        Destination::Bucket(url) if url.service != Service::S3 && args.is_for_s3() => {
+            Err(Failure::usage("an option for S3 was given, but DEST does not start with s3://")
+                .hint("for the variables of Google and Azure, see: kvctl help backup"))
+        }
+        Destination::Bucket(url) => Ok(Box::new(cloud::Bucket::new(url, args)?)),
+    }
 }

@@ -1,4 +1,4 @@
-//! `revert`: returns the keys of a prefix to an earlier state, with conditional writes.
+//! `revert`: returns keys to an earlier state, with conditional writes.
 
 mod plan;
 mod spool;
@@ -21,11 +21,11 @@ const WRITES_IN_FLIGHT: usize = 64;
 
 /// `kvctl revert`.
 pub(super) async fn run(context: &CommandContext, args: RevertArgs) -> Result<(), Failure> {
-    let (prefix, is_dry_run) = (args.prefix.clone(), args.dry_run);
+    let (filter, is_dry_run) = (args.keys.selected()?, args.dry_run);
     // Loading an archive takes long, so an unusable cluster is reported first.
-    context.client().list(&prefix).keys_only().limit(1).await?;
-    let (earlier, revision) = plan::earlier_keys(context, args).await?;
-    let mut plan = plan::plan(context, prefix, earlier).await?;
+    plan::list(context, &filter).keys_only().limit(1).await?;
+    let (earlier, revision) = plan::earlier_keys(context, filter.clone(), args).await?;
+    let mut plan = plan::plan(context, &filter, earlier).await?;
     // A reader that has left must not make the command look successful.
     let unprinted = |failure: Failure| match is_dry_run {
         true => failure,

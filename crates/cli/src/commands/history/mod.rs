@@ -1,15 +1,20 @@
 //! `history` and `compact`: the changes of keys, and the command that discards them.
 
+mod archived;
+mod deletes;
+mod mistake;
+
 use std::io::{self, BufWriter, Write};
 use std::time::{Instant, UNIX_EPOCH};
 
-use kvstore::{Change, ChangeKind, HistoryStream, Revision};
+use kvstore::{Change, ChangeKind, HistoryStream, KeyValue, Keys, Revision};
 use serde_json::{Value, json};
 
-use crate::args::{CompactArgs, HistoryArgs};
+use crate::args::{CompactArgs, EventType, HistoryArgs};
 use crate::context::{self, CommandContext};
 use crate::exit::Exit;
 use crate::failure::Failure;
+use crate::key_filter::KeyFilter;
 use crate::key_output::{self, Shown};
 use crate::output::{self, Answer, Format, Table};
 use crate::requests::Selection;
@@ -19,8 +24,15 @@ const FIRST_WRITE: Revision = Revision(2);
 
 /// `kvctl history`. Lines are printed as they arrive; a table or a document waits for the last.
 pub(super) async fn history(context: &CommandContext, args: HistoryArgs) -> Result<(), Failure> {
+    let filter = args.keys.selected()?;
+    if let Some(archive) = args.from.clone() {
+        return archived::run(context, archive, filter, args).await;
+    }
+    if args.storage.is_given() || !args.identities.identity.is_empty() {
+        return Err(Failure::usage("the options for an archive need --from DEST"));
+    }
     let start = Instant::now();
-    let mut stream = open(context, &args).await?;
+    let mut stream = open(context, &filter, &args).await?;
     let oldest = stream.oldest_revision();
     if args.rev == 0 && oldest > FIRST_WRITE {
         context.note(&format!(
@@ -33,6 +45,7 @@ pub(super) async fn history(context: &CommandContext, args: HistoryArgs) -> Resu
     let next = loop {
         let read = stream.next().await;
         let change = match read.map_err(|error| context.read_failed(&Selection::Other, error))? {
+            Some(change) if !is_selected(&change.entry, &filter, args.only) => continue,
             Some(change) if Some(count) != args.limit => change,
             beyond => break beyond.map(|change| change.entry.mod_revision),
         };
@@ -47,8 +60,7 @@ pub(super) async fn history(context: &CommandContext, args: HistoryArgs) -> Resu
         }
     };
     if context.format() == Format::Table {
-        let mut table =
-            Table::new(&["type", "revision", "key", "value", "time"]).data(&["key", "value"]);
+        let mut table = table();
         kept.iter().for_each(|change| table.row(columns(change, output::visible_short)));
         writeln!(out, "{table}")?;
     } else if context.format() == Format::Json {
@@ -62,35 +74,72 @@ pub(super) async fn history(context: &CommandContext, args: HistoryArgs) -> Resu
     }
     out.flush()?;
     context.trace(stream.revision(), start);
-    let more = "more changes exist than --limit allows";
     match next {
-        Some(next) if Some(next) == last => context.note(&format!(
-            "{more}, including more at revision {next}; raise --limit and continue with --rev \
-             {next}"
+        Some(next) => context.note(&more_changes(next, last)),
+        None if count == 0 && args.rev == 0 && oldest > FIRST_WRITE => context.note(&format!(
+            "{}; earlier changes are compacted; to read them from an archive, add --from DEST",
+            no_changes(&filter)
         )),
-        Some(next) => context.note(&format!("{more}; continue with --rev {next}")),
-        None if count == 0 && args.keys.key.is_some() => {
-            context.note("no changes found for this key; to match a key prefix, use --prefix")
-        }
-        None if count == 0 => context.note("no changes found"),
+        None if count == 0 => context.note(no_changes(&filter)),
         None => {}
     }
     Ok(())
 }
 
-async fn open(context: &CommandContext, args: &HistoryArgs) -> Result<HistoryStream, Failure> {
-    let mut call = context.client().history(args.keys.selected()?);
+fn is_selected(entry: &KeyValue, filter: &KeyFilter, only: Option<EventType>) -> bool {
+    filter.contains(&entry.key)
+        && only.is_none_or(|it| (it == EventType::Delete) == is_delete(entry))
+}
+
+fn is_delete(entry: &KeyValue) -> bool {
+    entry.version == 0
+}
+
+/// `last` is the revision of the last change that was printed.
+fn more_changes(next: Revision, last: Option<Revision>) -> String {
+    let more = "more changes exist than --limit allows";
+    match Some(next) == last {
+        true => format!(
+            "{more}, including more at revision {next}; raise --limit and continue with --rev \
+             {next}"
+        ),
+        false => format!("{more}; continue with --rev {next}"),
+    }
+}
+
+fn no_changes(filter: &KeyFilter) -> &'static str {
+    match filter.keys {
+        Keys::Key(_) => "no changes found for this key; to match a key prefix, use --prefix",
+        _ => "no changes found",
+    }
+}
+
+async fn open(
+    context: &CommandContext,
+    filter: &KeyFilter,
+    args: &HistoryArgs,
+) -> Result<HistoryStream, Failure> {
+    let mut call = context.client().history(filter.keys.clone());
     if args.rev > 0 {
         call = call.since(Revision(args.rev));
     }
     if args.stale {
         call = call.stale();
     }
-    call.stream().await.map_err(|error| context.read_failed(&Selection::Other, error))
+    call.stream().await.map_err(|error| match context.read_failed(&Selection::Other, error) {
+        failure if failure.exit() == Exit::Compacted => {
+            failure.hint("to read earlier changes from an archive, add --from DEST")
+        }
+        failure => failure,
+    })
 }
 
 pub(super) fn type_name(change: &Change) -> &'static str {
     if change.kind == ChangeKind::Delete { "delete" } else { "put" }
+}
+
+fn table() -> Table {
+    Table::new(&["type", "revision", "key", "value", "time"]).data(&["key", "value"])
 }
 
 fn columns(change: &Change, escape: fn(&[u8]) -> String) -> Vec<String> {

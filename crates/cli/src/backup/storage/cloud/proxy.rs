@@ -1,0 +1,115 @@
+//! Selects the proxy of a request from the usual variables.
+
+use std::net::IpAddr;
+
+use hyper::Uri;
+use hyper_util::client::proxy::matcher::{Intercept, Matcher};
+
+use super::{first_variable, variable};
+use crate::failure::Failure;
+
+const VARIABLES: [&str; 6] =
+    ["ALL_PROXY", "all_proxy", "HTTPS_PROXY", "https_proxy", "HTTP_PROXY", "http_proxy"];
+
+#[derive(Default)]
+pub(super) struct Proxy {
+    /// Empty if there is no proxy.
+    url: String,
+    /// The entries of `NO_PROXY`.
+    exceptions: Vec<String>,
+}
+
+/// The host of a URL, without the brackets of an IPv6 address.
+pub(super) fn host_of(uri: &Uri) -> &str {
+    uri.host().unwrap_or_default().trim_matches(['[', ']'])
+}
+
+pub(super) fn port_of(uri: &Uri) -> u16 {
+    uri.port_u16().unwrap_or(match uri.scheme_str() {
+        Some("https") => 443,
+        Some("http") => 80,
+        _ => 1080,
+    })
+}
+
+/// Through a proxy, a metadata service would return the credentials of the proxy's machine.
+fn is_metadata_service(host: &str) -> bool {
+    match host.parse() {
+        Ok(IpAddr::V4(address)) => address.is_link_local(),
+        Ok(IpAddr::V6(address)) => address.segments().starts_with(&[0xfd00, 0xec2]),
+        Err(_) => host == "metadata.google.internal",
+    }
+}
+
+impl Proxy {
+    pub(super) fn from_environment() -> Result<Proxy, Failure> {
+        let Some((name, url)) = VARIABLES.iter().find_map(|name| Some((name, variable(name)?)))
+        else {
+            return Ok(Proxy::default());
+        };
+        let exceptions = first_variable(&["NO_PROXY", "no_proxy"]).unwrap_or_default();
+        // The message omits the URL, which may contain a password.
+        Proxy::new(url, &exceptions).ok_or_else(|| {
+            Failure::usage(format!("{name} is not the URL of a proxy"))
+                .hint("write it like http://proxy.example.com:3128 or socks5h://localhost:1080")
+        })
+    }
+
+    fn new(url: String, exceptions: &str) -> Option<Proxy> {
+        let matcher = Matcher::builder().all(&url).build();
+        matcher.intercept(&Uri::from_static("https://example.com"))?;
+        let exceptions = exceptions.split([',', ' ']).filter(|it| !it.is_empty());
+        Some(Proxy { url, exceptions: exceptions.map(str::to_ascii_lowercase).collect() })
+    }
+
+    pub(super) fn select(&self, uri: &Uri) -> Option<Intercept> {
+        let host = host_of(uri).to_ascii_lowercase();
+        if self.url.is_empty() || is_metadata_service(&host) {
+            return None;
+        }
+        // `Matcher` compares domains, addresses and networks, but knows no ports or wildcards.
+        let port = format!(":{}", port_of(uri));
+        let entries = Vec::from_iter(self.exceptions.iter().map(|entry| {
+            let host = entry.strip_suffix(&port).filter(|_| entry.parse::<IpAddr>().is_err());
+            host.unwrap_or(entry).trim_matches(['[', ']']).trim_end_matches('.')
+        }));
+        let is_wildcard_match = |entry: &&str| {
+            entry.strip_prefix('*').is_some_and(|suffix| host.ends_with(suffix))
+                || entry.strip_suffix('*').is_some_and(|prefix| host.starts_with(prefix))
+        };
+        if entries.iter().any(is_wildcard_match) {
+            return None;
+        }
+        Matcher::builder().all(&self.url).no(entries.join(",")).build().intercept(uri)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::Proxy;
+
+    #[test]
+    fn no_proxy_has_domains_networks_ports_and_wildcards() {
+        let exceptions =
+            "a.test, .b.test,*.c.test,10.0.0.0/8,fd01::/16,D.test:9000,[::1]:80,192.168.*";
+        let proxy = Proxy::new("socks5h://proxy".into(), exceptions).unwrap();
+        let is_direct = |host| proxy.select(&format!("http://{host}").parse().unwrap()).is_none();
+        for host in ["a.test", "x.a.test", "x.b.test", "x.c.test:1", "10.2.3.4:9000", "[fd01::7]"] {
+            assert!(is_direct(host), "{host}");
+        }
+        for host in ["d.test:9000", "[::1]", "192.168.0.1", "169.254.0.1"] {
+            assert!(is_direct(host), "{host}");
+        }
+        for host in ["xa.test", "11.0.0.1", "d.test", "d.test:9001", "[::1]:81"] {
+            assert!(!is_direct(host), "{host}");
+        }
+    }
+
+    #[test]
+    fn an_unusable_proxy_is_refused() {
+        assert!(Proxy::new("proxy:3128".into(), "").is_some());
+        for url in ["ftp://proxy", "http://", "http://a b"] {
+            assert!(Proxy::new(url.into(), "*").is_none(), "{url}");
+        }
+    }
+}
