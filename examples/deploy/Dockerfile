@@ -13,7 +13,7 @@ RUN cargo build --release --locked --bin kvctl \
 
 FROM docker.io/library/debian:bookworm-slim
 COPY --from=build /out/kvctl /usr/local/bin/kvctl
-# A backup needs these to verify the certificate of S3.
+# A backup needs these to verify the certificate of an object store.
 COPY --from=build /etc/ssl/certs/ca-certificates.crt /etc/ssl/certs/
 # A new volume inherits the owner of this directory.
 RUN install -d -o 10001 -g 10001 -m 700 /var/lib/kvctl

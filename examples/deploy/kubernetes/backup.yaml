@@ -5,6 +5,9 @@
 #       --from-file=certs/ca.crt --from-file=certs/backup.crt --from-file=certs/backup.key
 #   kubectl -n kvctl create secret generic kvctl-backup-s3 --from-file=credentials=FILE
 #
+# For a role instead of keys, name a service account and delete the lines about `kvctl-backup-s3`
+# and AWS_SHARED_CREDENTIALS_FILE.
+#
 # With auth, the user `backup` needs the role `root`.
 apiVersion: apps/v1
 kind: Deployment
@@ -36,6 +39,7 @@ spec:
         - name: backup
           image: kvctl
           args: [backup, run, "s3://BUCKET/kvctl", --keep, 7d, --metrics, "0.0.0.0:9379"]
+          workingDir: /tmp
           env:
             - { name: AWS_REGION, value: us-east-1 }
             - { name: AWS_SHARED_CREDENTIALS_FILE, value: /etc/kvctl/credentials }
@@ -46,7 +50,9 @@ spec:
             - { name: metrics, containerPort: 9379 }
           resources:
             requests: { cpu: 100m, memory: 128Mi }
-            limits: { memory: 512Mi }
+            # The backup needs less than 512Mi. A command that reads the archive needs as much as a
+            # server without its cache.
+            limits: { memory: 2560Mi }
           securityContext:
             allowPrivilegeEscalation: false
             readOnlyRootFilesystem: true
@@ -54,7 +60,10 @@ spec:
               drop: [ALL]
           volumeMounts:
             - { name: config, mountPath: /etc/kvctl, readOnly: true }
+            - { name: tmp, mountPath: /tmp }
       volumes:
+        # `history`, `revert` and `backup extract` write here when they run in this Pod.
+        - { name: tmp, emptyDir: {} }
         - name: config
           projected:
             defaultMode: 0440

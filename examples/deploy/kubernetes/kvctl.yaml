@@ -128,7 +128,10 @@ spec:
           volumeMounts:
             - { name: data, mountPath: /var/lib/kvctl }
             - { name: config, mountPath: /etc/kvctl, readOnly: true }
+            - { name: tmp, mountPath: /tmp }
       volumes:
+        # Commands in `kubectl exec`, such as `revert`, write their temporary files here.
+        - { name: tmp, emptyDir: {} }
         - name: config
           projected:
             # Only the group in fsGroup can read the keys.

@@ -130,6 +130,8 @@ class Cluster:
         eventually("the replacement", lambda: self.kvctl("member", "replace", "kvctl-1"))
         self.wait_until_ready(3)
         assert self.kubelet.containers["kvctl-1"].exec("kvctl", "get", "ana") == "4"
+        # This command needs a temporary file.
+        self.kubelet.containers["kvctl-1"].exec("kvctl", "revert", "ana", "--rev", "1", "--dry-run")
 
 
 def main():

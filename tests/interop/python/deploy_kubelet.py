@@ -138,7 +138,10 @@ class Kubelet:
             directory = self.image.work / claim["metadata"]["uid"]
             run("install", "-d", "-g", str(group), "-m", "2770", directory)
             return directory
-        directory = self.image.work / pod["metadata"]["uid"]
+        directory = self.image.work / f"{pod['metadata']['uid']}-{volume['name']}"
+        if "emptyDir" in volume:
+            run("install", "-d", "-g", str(group), "-m", "2777", directory)
+            return directory
         run("install", "-d", directory)
         for source in volume["projected"]["sources"]:
             ((kind, reference),) = source.items()
