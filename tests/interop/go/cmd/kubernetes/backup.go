@@ -7,6 +7,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"reflect"
+	"strings"
 	"time"
 
 	"kvctl/interop/internal/process"
@@ -16,6 +17,7 @@ import (
 var backupVariant = variant{name: "continuous backup", watchCache: true, checks: []check{
 	{"a Deployment gets its Pods", (*suite).deployment},
 	{"a deleted namespace is restored to the moment before", (*suite).restoreNamespace},
+	{"a deleted namespace is found in the archive, and reverted", (*suite).revertNamespace},
 	{"the Deployment scales afterwards", (*suite).scale},
 }}
 
@@ -69,6 +71,57 @@ func (s *suite) restoreNamespace() error {
 		return fmt.Errorf("the objects differ:\nbefore: %v\nafter: %v", before, after)
 	}
 	return err
+}
+
+// revertNamespace follows the procedure of the manual, while the API server runs.
+func (s *suite) revertNamespace() error {
+	log := filepath.Join(s.store.Dir(), "second-backup.log")
+	backup, err := process.StartLogged(s.kvctl("backup", "run", "second"), log)
+	if err != nil {
+		return err
+	}
+	defer backup.Kill()
+	if err := s.eventually(func() error { return s.runKvctl("backup", "verify", "second") }); err != nil {
+		return err
+	}
+	before, err := s.readShop()
+	if err = errors.Join(err, s.delete(shop)); err != nil {
+		return err
+	}
+	if err := s.eventually(func() error { return expectStatus(404, s.get(shop, nil)) }); err != nil {
+		return err
+	}
+	// This later change must survive.
+	if _, err := s.create("/api/v1/namespaces", `{"metadata": {"name": "later"}}`); err != nil {
+		return err
+	}
+	if err := backup.Stop(timeout); err != nil {
+		return err
+	}
+	output, err := s.kvctl("history", "--prefix", "/registry/", "--only", "delete", "--from", "second").CombinedOutput()
+	_, command, isFound := strings.Cut(string(output), "\n  kvctl ")
+	if err != nil || !isFound {
+		return fmt.Errorf("kvctl history printed no command: %v: %s", err, output)
+	}
+	s.processes["kube-controller-manager"].Kill()
+	if err := errors.Join(s.runKvctl(append(strings.Fields(command), "--yes")...), s.startControllers()); err != nil {
+		return err
+	}
+	return s.eventually(func() error {
+		after, err := s.readShop()
+		if err == nil && !reflect.DeepEqual(withoutVersions(before), withoutVersions(after)) {
+			return fmt.Errorf("the objects differ:\nbefore: %v\nafter: %v", before, after)
+		}
+		return errors.Join(err, s.get("/api/v1/namespaces/later", nil))
+	})
+}
+
+func withoutVersions(objects []document) []document {
+	for _, object := range objects {
+		metadata, _ := object["metadata"].(map[string]any)
+		delete(metadata, "resourceVersion")
+	}
+	return objects
 }
 
 func (s *suite) fillShop() (objects []document, err error) {

@@ -76,6 +76,10 @@ func (c *controlPlane) start(watchCache bool) error {
 		return err
 	}
 	fmt.Println("kube-apiserver", version.GitVersion, "is ready")
+	return c.startControllers()
+}
+
+func (c *controlPlane) startControllers() error {
 	return c.spawn("kube-controller-manager",
 		"--kubeconfig=kubeconfig",
 		"--secure-port=0",
