@@ -72,6 +72,9 @@ impl Destination {
         if names.clone().any(|name| matches!(name, "." | "..")) {
             return Err("the prefix must not contain `.` or `..` between slashes".to_owned());
         }
+        if prefix.contains(|it: char| it.is_ascii_control()) {
+            return Err("the prefix must not contain a tab or another control character".to_owned());
+        }
         let (bucket, prefix) = (bucket.to_owned(), names.map(|name| format!("{name}/")).collect());
         Ok(Destination::Bucket(BucketUrl { service, bucket, prefix }))
     }

@@ -141,6 +141,8 @@ def reaches(env):
 
 def a_self_signed_certificate_is_trusted_only_if_it_is_named():
     cloud = Cloud(self_signed_certificate())
+    intact = Path("ca.crt").read_text()
+    Path("ca.crt").write_text(f"{intact[:200]}\n{intact}")
     with backing_up({**KEYS, "AWS_ENDPOINT_URL": cloud.url, "AWS_CA_BUNDLE": "ca.crt"}):
         archive_a_write(cloud)
     Path("ca.crt").rename("old.crt")

@@ -320,6 +320,8 @@ fn an_unusable_storage_is_reported_at_the_start() {
     run(&bucket, "s3://backups/a").expect_text(2, "ignores conditional writes");
     bucket.set_fault(&cluster, Fault::RejectsConditions);
     run(&bucket, "s3://backups/b").expect_text(1, "does not support conditional writes");
+    bucket.set_fault(&cluster, Fault::Maintenance);
+    run(&bucket, "s3://backups/b").expect_text(1, "not a complete list of objects");
     bucket.set_fault(&cluster, Fault::ReadOnly);
     run(&bucket, "s3://backups/b").expect_text(1, "AccessDenied");
     let line = format!("{} AWS_SECRET_ACCESS_KEY= kvctl backup list s3://b", bucket.variables());

@@ -196,6 +196,11 @@ impl Archive {
         })
     }
 
+    /// Whether the storage itself refuses to create a file that exists.
+    pub(super) fn refuses_to_replace(&self, path: &str, file: &[u8]) -> Result<bool, ArchiveError> {
+        Ok(self.request(path, |it| it.create(path, file))? == Created::Exists)
+    }
+
     pub(super) fn keeps_removed_files(&self) -> bool {
         self.storage.keeps_removed_files()
     }

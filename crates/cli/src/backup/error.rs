@@ -18,7 +18,7 @@ pub(super) enum ArchiveError {
     Version(String),
     #[error("{0} is encrypted; give its private key with --identity FILE")]
     NoKey(String),
-    #[error("no key of --identity can decrypt {0}")]
+    #[error("no key of --identity can decrypt {0}; `kvctl backup list` shows the public keys")]
     WrongKey(String),
     #[error("another process has written or removed {0}")]
     Conflict(String),

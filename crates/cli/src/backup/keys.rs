@@ -43,6 +43,9 @@ impl Keys {
     pub(super) fn for_reading(files: &[PathBuf]) -> Result<Keys, Failure> {
         let mut keys = Keys::default();
         for path in files {
+            if path.to_string_lossy().starts_with("AGE-SECRET-KEY-") {
+                return Err(Failure::usage("--identity takes a file, not the key itself"));
+            }
             let text = read_small_file(path).map_err(Failure::usage)?;
             keys.identities.extend(parse_identities(&text).map_err(|problem| {
                 Failure::usage(format!("{} is not a file of private age keys", path.display()))

@@ -32,6 +32,8 @@ pub(super) enum Fault {
     HidesMissing,
     ExpiredToken,
     Versioned,
+    /// A gateway responds to every request with a page of its own, and status 200.
+    Maintenance,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -155,6 +157,7 @@ fn serve(
     let response = match (turn, upstream) {
         _ if fault == Fault::Down => return Ok(()),
         _ if fault == Fault::ExpiredToken => error(&request, 400, "ExpiredToken"),
+        _ if fault == Fault::Maintenance => message::response(200, "", b"<html>Later</html>"),
         (Some(0), _) => error(&request, 500, "InternalError"),
         (Some(2), _) if is_put => error(&request, 409, "ConditionalRequestConflict"),
         (Some(4), _) => message::response(503, "", b"<html>Busy"),

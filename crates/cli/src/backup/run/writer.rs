@@ -21,7 +21,6 @@ use crate::backup::error::ArchiveError;
 use crate::backup::layout::{
     Base, BaseId, ChainEnd, FileName, PartId, Request, Segment, SegmentId, WriterSettings,
 };
-use crate::backup::storage::Created;
 use crate::exit::Exit;
 use crate::failure::Failure;
 
@@ -311,7 +310,7 @@ impl Writer {
 
     /// Checks the storage with the segment that has just been written.
     fn check_storage(&self, id: SegmentId) -> Result<(), Failure> {
-        if self.archive.try_create(&id.path(), &self.file)? == Created::New {
+        if !self.archive.refuses_to_replace(&id.path(), &self.file)? {
             return Err(Failure::usage("the storage ignores conditional writes (If-None-Match)")
                 .detail("without them, two backups could corrupt the archive")
                 .hint("upgrade the storage, or back up to a directory; for Google, write gs://"));

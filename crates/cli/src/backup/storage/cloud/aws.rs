@@ -121,6 +121,9 @@ fn with_variables(builder: AmazonS3Builder, region: &str) -> Result<AmazonS3Buil
             .into_iter()
             .fold(builder, |it, token| it.with_token(token)));
     }
+    if first_variable(&["AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY"]).is_some() {
+        return Err(no_credentials());
+    }
     if let Some((file, role)) =
         variable("AWS_WEB_IDENTITY_TOKEN_FILE").zip(variable("AWS_ROLE_ARN"))
     {

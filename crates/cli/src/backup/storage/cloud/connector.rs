@@ -74,7 +74,12 @@ fn is_forwarded(uri: &Uri, proxy: &Intercept) -> bool {
 /// Uses kvctl's own verifier, which also accepts a server whose certificate is itself in the file.
 fn load_tls(ca_variable: &str) -> Result<TlsConnector, String> {
     let path = variable(ca_variable).map_or_else(system_ca_file, PathBuf::from);
-    let file = PemFile::from_bytes(path.display().to_string(), read_small_file(&path)?);
+    let pem = |text: &str| PemFile::from_bytes(path.display().to_string(), text);
+    let text = read_small_file(&path)?;
+    // As in other clients, one damaged certificate does not make the others unusable.
+    let sections = text.split("-----BEGIN ").skip(1).map(|it| format!("-----BEGIN {it}"));
+    let intact = String::from_iter(sections.filter(|it| pem(it).certificates().is_ok()));
+    let file = pem(if intact.is_empty() { &text } else { &intact });
     let trust = Trust::new(&file, None).map_err(|error| error.to_string())?;
     let mut config = tls::client_config(&trust, None).map_err(|error| error.to_string())?;
     config.alpn_protocols = vec![b"http/1.1".to_vec()];
@@ -111,7 +116,7 @@ impl Connector {
             let hint = format!("name a file of trusted CA certificates with {ca_variable}");
             return Err(Failure::usage(text).hint(hint));
         }
-        let proxy = Arc::new(Proxy::from_environment()?);
+        let proxy = Arc::new(Proxy::from_environment(endpoint)?);
         Ok(Connector { direct: Direct { tls }, proxy, ca_variable })
     }
 

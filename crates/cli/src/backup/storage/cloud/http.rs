@@ -18,6 +18,7 @@ use object_store::client::{
 };
 
 use super::connector::Connector;
+use super::listing::{is_list_request, is_page};
 use super::response::{ErrorResponse, Sent};
 use crate::backup::envelope::FILE_BYTES_MAX;
 use crate::failure::Failure;
@@ -69,6 +70,7 @@ impl Http {
             is_plain_http: uri.scheme_str() == Some("http"),
             region: self.region.clone(),
         };
+        let is_list = is_list_request(request.method(), &uri);
         let agent = HeaderValue::from_static(concat!("kvctl/", env!("CARGO_PKG_VERSION")));
         request.headers_mut().insert(USER_AGENT, agent);
         if let Some(login) = self.connector.proxy_login(&uri) {
@@ -84,6 +86,9 @@ impl Http {
             if !error.is_about_the_object() {
                 return Err(HttpError::new(HttpErrorKind::Unknown, error));
             }
+        } else if is_list && !is_page(&content) {
+            let error = std::io::Error::other("the response is not a complete list of objects");
+            return Err(self.failed(&uri, &error));
         }
         Ok(HttpResponse::from_parts(head, content.into()))
     }

@@ -3,7 +3,7 @@
 //!
 //! The crate `object_store` builds and signs the requests, and renews credentials. `aws`, `azure`
 //! and `google` configure it from the environment. `http` sends its requests over the connections
-//! of `connector`, and `response` describes the errors of a service.
+//! of `connector`, `response` describes the errors of a service, and `listing` checks its lists.
 
 mod aws;
 mod aws_profile;
@@ -11,6 +11,7 @@ mod azure;
 mod connector;
 mod google;
 mod http;
+mod listing;
 mod proxy;
 mod response;
 mod stall;
@@ -81,8 +82,14 @@ impl From<object_store::Error> for StorageError {
             return StorageError { text, is_transient };
         }
         let connection = find_cause::<ConnectionError>(&error).map(ToString::to_string);
+        // The error of the parser would quote the response, which may have credentials.
+        let malformed = find_cause::<serde_json::Error>(&error)
+            .map(|_| "the response with the credentials is malformed".to_owned());
         let is_transient = !matches!(error, object_store::Error::NotFound { .. });
-        StorageError { text: connection.unwrap_or_else(|| root_cause(&error)), is_transient }
+        StorageError {
+            text: connection.or(malformed).unwrap_or_else(|| root_cause(&error)),
+            is_transient,
+        }
     }
 }
 

@@ -17,6 +17,8 @@ pub(super) struct Proxy {
     url: String,
     /// The entries of `NO_PROXY`.
     exceptions: Vec<String>,
+    /// The URL of the object store.
+    endpoint: Uri,
 }
 
 /// The host of a URL, without the brackets of an IPv6 address.
@@ -32,43 +34,42 @@ pub(super) fn port_of(uri: &Uri) -> u16 {
     })
 }
 
-/// Through a proxy, a metadata service would return the credentials of the proxy's machine.
-fn is_metadata_service(host: &str) -> bool {
-    match host.parse() {
-        Ok(IpAddr::V4(address)) => address.is_link_local(),
-        Ok(IpAddr::V6(address)) => address.segments().starts_with(&[0xfd00, 0xec2]),
-        Err(_) => host == "metadata.google.internal",
-    }
-}
-
 impl Proxy {
-    pub(super) fn from_environment() -> Result<Proxy, Failure> {
+    pub(super) fn from_environment(endpoint: &Uri) -> Result<Proxy, Failure> {
         let Some((name, url)) = VARIABLES.iter().find_map(|name| Some((name, variable(name)?)))
         else {
             return Ok(Proxy::default());
         };
         let exceptions = first_variable(&["NO_PROXY", "no_proxy"]).unwrap_or_default();
         // The message omits the URL, which may contain a password.
-        Proxy::new(url, &exceptions).ok_or_else(|| {
+        Proxy::new(&url, &exceptions, endpoint).ok_or_else(|| {
             Failure::usage(format!("{name} is not the URL of a proxy"))
                 .hint("write it like http://proxy.example.com:3128 or socks5h://localhost:1080")
         })
     }
 
-    fn new(url: String, exceptions: &str) -> Option<Proxy> {
-        let matcher = Matcher::builder().all(&url).build();
-        matcher.intercept(&Uri::from_static("https://example.com"))?;
+    /// Fails if the URL is invalid, and the endpoint needs it.
+    fn new(url: &str, exceptions: &str, endpoint: &Uri) -> Option<Proxy> {
         let exceptions = exceptions.split([',', ' ']).filter(|it| !it.is_empty());
-        Some(Proxy { url, exceptions: exceptions.map(str::to_ascii_lowercase).collect() })
+        let mut proxy = Proxy {
+            url: "valid.example".to_owned(),
+            exceptions: exceptions.map(str::to_ascii_lowercase).collect(),
+            endpoint: endpoint.clone(),
+        };
+        let is_needed = proxy.select(endpoint).is_some();
+        proxy.url = url.replacen("socks://", "socks5h://", 1);
+        (proxy.select(endpoint).is_some() == is_needed).then_some(proxy)
     }
 
     pub(super) fn select(&self, uri: &Uri) -> Option<Intercept> {
-        let host = host_of(uri).to_ascii_lowercase();
-        if self.url.is_empty() || is_metadata_service(&host) {
+        // A proxy would see the token for a metadata service, and reach that of its own machine.
+        let is_metadata_service =
+            uri.scheme_str() == Some("http") && uri.authority() != self.endpoint.authority();
+        if self.url.is_empty() || is_metadata_service {
             return None;
         }
         // `Matcher` compares domains, addresses and networks, but knows no ports or wildcards.
-        let port = format!(":{}", port_of(uri));
+        let (host, port) = (host_of(uri).to_ascii_lowercase(), format!(":{}", port_of(uri)));
         let entries = Vec::from_iter(self.exceptions.iter().map(|entry| {
             let host = entry.strip_suffix(&port).filter(|_| entry.parse::<IpAddr>().is_err());
             host.unwrap_or(entry).trim_matches(['[', ']']).trim_end_matches('.')
@@ -86,18 +87,25 @@ impl Proxy {
 
 #[cfg(test)]
 mod tests {
+    use hyper::Uri;
+
     use super::Proxy;
+
+    fn url(host: &str) -> Uri {
+        format!("http://{host}").parse().unwrap()
+    }
 
     #[test]
     fn no_proxy_has_domains_networks_ports_and_wildcards() {
-        let exceptions =
-            "a.test, .b.test,*.c.test,10.0.0.0/8,fd01::/16,D.test:9000,[::1]:80,192.168.*";
-        let proxy = Proxy::new("socks5h://proxy".into(), exceptions).unwrap();
-        let is_direct = |host| proxy.select(&format!("http://{host}").parse().unwrap()).is_none();
+        let exceptions = "a.test, .b.test,*.c.test,10.0.0.0/8,fd01::/16,D.test:9000,[::1]:80,192.*";
+        let is_direct = |host| {
+            let proxy = Proxy::new("socks://proxy", exceptions, &url(host)).unwrap();
+            proxy.select(&url(host)).is_none()
+        };
         for host in ["a.test", "x.a.test", "x.b.test", "x.c.test:1", "10.2.3.4:9000", "[fd01::7]"] {
             assert!(is_direct(host), "{host}");
         }
-        for host in ["d.test:9000", "[::1]", "192.168.0.1", "169.254.0.1"] {
+        for host in ["d.test:9000", "[::1]", "192.168.0.1"] {
             assert!(is_direct(host), "{host}");
         }
         for host in ["xa.test", "11.0.0.1", "d.test", "d.test:9001", "[::1]:81"] {
@@ -106,10 +114,17 @@ mod tests {
     }
 
     #[test]
-    fn an_unusable_proxy_is_refused() {
-        assert!(Proxy::new("proxy:3128".into(), "").is_some());
-        for url in ["ftp://proxy", "http://", "http://a b"] {
-            assert!(Proxy::new(url.into(), "*").is_none(), "{url}");
+    fn credentials_pass_a_proxy_only_with_tls() {
+        let proxy = Proxy::new("proxy:3128", "", &url("store")).unwrap();
+        assert!(proxy.select(&url("agent")).is_none());
+        assert!(proxy.select(&Uri::from_static("https://tokens")).is_some());
+    }
+
+    #[test]
+    fn an_invalid_proxy_is_refused_if_it_is_needed() {
+        for invalid in ["ftp://proxy", "http://", "http://a b"] {
+            assert!(Proxy::new(invalid, "", &url("store")).is_none(), "{invalid}");
+            assert!(Proxy::new(invalid, "store", &url("store")).is_some(), "{invalid}");
         }
     }
 }

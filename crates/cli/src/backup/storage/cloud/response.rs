@@ -109,6 +109,12 @@ impl ErrorResponse {
             400 if self.is_plain_http && self.code.is_empty() => {
                 "if the endpoint uses TLS, write https://"
             }
+            404 if matches!(self.code.as_str(), "NoSuchBucket" | "ContainerNotFound") => {
+                "check its name, or create it"
+            }
+            401 | 403 if self.right_region.is_none() => {
+                "check the credentials and their permissions"
+            }
             407 => "add the user and the password to the URL of the proxy",
             _ => return self.right_region.as_ref().map(|it| format!("set AWS_REGION={it}")),
         };
@@ -152,7 +158,7 @@ mod tests {
                 403,
                 "<ErrorResponse><Error><Code>AccessDenied</Code><Message>No.</Message></Error>\
                  </ErrorResponse>",
-                "h: AccessDenied: No",
+                "h: AccessDenied: No; check",
             ),
             (401, r#"{"error":"invalid_client","error_description":"a\nb"}"#, "invalid_client: a"),
             (403, "\u{feff}<?xml version=\"1.0\"?><Error><Code>A&#x9b;</Code></Error>", "h: A\\"),
