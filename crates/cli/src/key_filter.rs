@@ -14,11 +14,24 @@ pub(crate) fn split_namespace_key(key: &[u8]) -> Option<(&str, &str)> {
     Some((directory.strip_suffix("namespaces").filter(|it| it.ends_with('/'))?, name))
 }
 
-/// The key of an object in a namespace ends with `/RESOURCE/NAMESPACE/NAME`, after the prefix.
+/// The field `phase` of a namespace that is being deleted, in protobuf and in JSON.
+const TERMINATING: [&[u8]; 2] = [b"\x0a\x0bTerminating", b"\"phase\":\"Terminating\""];
+
+/// Kubernetes first marks a namespace, and deletes its objects seconds later. If the marked
+/// namespace were restored, it would be deleted again.
+pub(crate) fn is_terminating_namespace(key: &[u8], value: &[u8]) -> bool {
+    split_namespace_key(key).is_some()
+        && TERMINATING.iter().any(|field| value.windows(field.len()).any(|it| it == *field))
+}
+
+/// After the prefix, the key of an object in a namespace ends with `RESOURCE/NAMESPACE/NAME`. That
+/// of a custom resource outside namespaces ends with `GROUP/RESOURCE/NAME`, and a group has a dot.
 fn is_in_namespace(key: &[u8], namespace: &str) -> bool {
     let mut segments = key.rsplit(|byte| *byte == b'/');
-    segments.nth(1) == Some(namespace.as_bytes()) && segments.nth(2).is_some()
-        || split_namespace_key(key).is_some_and(|(_, name)| name == namespace)
+    let is_object = segments.nth(1) == Some(namespace.as_bytes())
+        && segments.next().is_some_and(|resource| !resource.contains(&b'.'))
+        && segments.nth(1).is_some();
+    is_object || split_namespace_key(key).is_some_and(|(_, name)| name == namespace)
 }
 
 impl KeyFilter {
@@ -42,6 +55,7 @@ mod tests {
             ("/registry/pods/other/shop", "shop", false),
             ("/registry/clusterroles/shop", "shop", false),
             ("/registry/clusterroles/admin", "clusterroles", false),
+            ("/registry/example.com/tenants/acme", "tenants", false),
             ("/registry/pods/other/web", "pods", false),
         ] {
             assert_eq!(is_in_namespace(key.as_bytes(), namespace), expected, "{key}");

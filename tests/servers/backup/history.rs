@@ -52,7 +52,7 @@ fn a_large_delete_is_found_after_a_compaction_and_undone() {
     let listed = history("--from archive --only delete").expect_code(0);
     let large = format!("delete\t{}\tmy app/k*\t(29 keys)", first + 1);
     assert_eq!(lines(&listed), ["delete\t32\tmy app/k39\t", &large]);
-    assert!(listed.stderr.contains("to undo the delete of 29 keys"), "{}", listed.stderr);
+    assert!(listed.stderr.contains("the mistake was the delete of 29 keys"), "{}", listed.stderr);
     let all = history("--from archive -o json").json();
     let changes = all["changes"].as_array().unwrap();
     assert_eq!(changes.len(), 30 + 1 + 29 + 1);
@@ -62,7 +62,7 @@ fn a_large_delete_is_found_after_a_compaction_and_undone() {
     assert!(period.eq(changes.iter().filter(|it| it["time"] == time).cloned()));
     history("--from archive --limit 3").expect_text(0, "continue with --rev 5");
 
-    run_printed_command(&cluster, &listed).expect_output("29 created, 0 changed, 1 deleted");
+    run_printed_command(&cluster, &listed).expect_output("29 created, 0 changed, 0 deleted");
 }
 
 #[test]
@@ -91,18 +91,44 @@ fn a_namespace_returns_to_the_moment_before_it_was_marked() {
     );
     change(&cluster, &archive, &script);
     let expected = "kvctl revert --prefix /registry/ --namespace shop --rev 14 --from archive\n";
-    let listings = [
-        "--prefix /registry/ --rev 17",
-        "/registry/namespaces/shop",
-        "--prefix '' --namespace shop",
-    ]
-    .map(|keys| cluster.sh(&format!("kvctl history {keys} --from archive")));
+    let listings =
+        ["--prefix /registry/ --rev 17", "/registry/namespaces/shop", "--namespace shop"]
+            .map(|keys| cluster.sh(&format!("kvctl history {keys} --from archive")));
     for listed in &listings {
         assert!(listed.stderr.ends_with(expected), "{}", listed.stderr);
     }
     assert!(!listings[2].stdout.contains("/other/"));
+    let revert = |options| cluster.sh(&format!("kvctl revert --from archive --dry-run {options}"));
+    revert("--namespace shop --rev 15").expect_text(6, "Kubernetes was deleting");
+    revert("--prefix /registry/ --rev 15").expect_text(0, "will delete it again");
+    revert("--namespace shopp --rev 14").expect_text(4, "had no keys");
     run_printed_command(&cluster, &listings[0]).expect_output("13 created, 0 changed, 0 deleted");
     cluster.sh("kvctl get /registry/namespaces/shop | grep -a Active").expect_code(0);
+
+    // The mark now precedes the base at which the replay starts.
+    let marked = change(&cluster, &archive, "kvctl set /registry/namespaces/shop @marked");
+    archive.command(&cluster, "run", "--new-base").expect_code(0);
+    change(&cluster, &archive, "kvctl del --prefix /registry/ --yes");
+    let line = format!("kvctl history --namespace shop --rev {} --from archive", marked + 1);
+    let listed = cluster.sh(&line).expect_text(0, "was not found; start earlier");
+    assert!(!listed.stderr.contains("kvctl revert"), "{}", listed.stderr);
+}
+
+#[test]
+fn a_large_request_is_kept_apart_from_routine_deletes() {
+    let cluster = started(1);
+    let (archive, _backup) = backing_up(&cluster, "");
+    let keys = (10..24).flat_map(|it| [format!("app/job/{it}"), format!("app/config/{it}")]);
+    let script = format!(
+        "{}; for n in $(seq 10 22); do echo del app/job/$n; done | kvctl shell
+        kvctl del --prefix app/config/ --yes; kvctl del app/job/23; kvctl set app/order 1",
+        import(&cluster, "keys", keys)
+    );
+    change(&cluster, &archive, &script);
+    let history = |options| cluster.sh(&format!("kvctl history --from archive {options}"));
+    let listed = history("--prefix app/").expect_output("delete\t43\tapp/config/*\t(14 keys)");
+    assert!(listed.stderr.ends_with("--prefix app/config/ --rev 42 --from archive\n"));
+    history("--prefix app/ --rev 44 --only delete").expect_text(0, "revert app/job/23 --rev 43");
 }
 
 #[test]

@@ -162,7 +162,7 @@ Examples:
   kvctl revert --prefix app/ --rev 1041
   kvctl revert --prefix app/ --rev 1041 --dry-run
   kvctl revert --prefix app/ --time '10m ago' --from /mnt/backup/kvctl
-  kvctl revert --prefix /registry/ --namespace shop --rev 1041 --from s3://backups/kvctl
+  kvctl revert --namespace shop --rev 1041 --from s3://backups/kvctl
 
 It lists the keys that it would create (+), change (~) and delete (-), and asks for confirmation.
 A key that changes after that list is left alone, and the exit code is then 5. A key whose lease

@@ -70,17 +70,23 @@ impl KeysArgs {
 
 /// Keys that may be limited to a namespace of Kubernetes.
 #[derive(Args, Debug)]
+#[command(mut_arg("key", |key| key.required_unless_present("namespace")))]
 pub(crate) struct KeyFilterArgs {
     #[command(flatten)]
     keys: KeysArgs,
-    /// Select only this Kubernetes namespace and its objects; use it with --prefix /registry/
+    /// Select only this Kubernetes namespace and its objects; the prefix is then /registry/ by
+    /// default
     #[arg(long, value_name = "NAME", value_parser = namespace)]
     namespace: Option<String>,
 }
 
 impl KeyFilterArgs {
     pub(crate) fn selected(&self) -> Result<KeyFilter, Failure> {
-        Ok(KeyFilter { keys: self.keys.selected()?, namespace: self.namespace.clone() })
+        let keys = match self.keys {
+            KeysArgs { key: None, prefix: None, range: None } => Keys::prefix("/registry/"),
+            _ => self.keys.selected()?,
+        };
+        Ok(KeyFilter { keys, namespace: self.namespace.clone() })
     }
 }
 
@@ -154,9 +160,11 @@ pub(crate) struct HistoryArgs {
     pub(crate) from: Option<Destination>,
     /// Start at this time, such as '14:05' or '2h ago'; needs --from
     #[arg(long, value_name = "TIME", value_parser = local_time::parse, requires = "from")]
+    #[arg(allow_hyphen_values = true)]
     pub(crate) since: Option<u64>,
     /// Stop at this time; needs --from
     #[arg(long, value_name = "TIME", value_parser = local_time::parse, requires = "from")]
+    #[arg(allow_hyphen_values = true)]
     pub(crate) until: Option<u64>,
     #[command(flatten)]
     pub(crate) storage: StorageArgs,

@@ -43,6 +43,8 @@ pub(crate) struct ArchivedRevision {
 pub(crate) struct Coverage {
     pub(crate) first: Moment,
     pub(crate) last: Moment,
+    /// The archive has all changes until this time.
+    pub(crate) until_ms: u64,
     /// The failure to report at the end, if a file was missing or damaged.
     pub(crate) damage: Option<Failure>,
 }
@@ -108,19 +110,16 @@ impl<'a> Reader<'a> {
                 continue;
             }
             self.problems.extend(range.problem.clone());
-            let until = local(range.until_ms);
-            match next.map(describe) {
-                Some(next) => {
-                    console.warn(&format!("the archive has a gap from {until} to {next}"))
-                }
-                None => console.note(&format!("the archive is complete until {until}")),
+            if let Some(next) = next.map(describe) {
+                let until = local(range.until_ms);
+                console.warn(&format!("the archive has a gap from {until} to {next}"));
             }
         }
         let damage = self.problems.first().map(|problem| {
             let failure = Failure::from(problem.clone()).detail("the list may lack changes");
             failure.hint(self.archive.verify_hint())
         });
-        Ok(Coverage { first: oldest.first, last: newest.last, damage })
+        Ok(Coverage { first: oldest.first, last: newest.last, until_ms: newest.until_ms, damage })
     }
 
     fn read_range(&mut self, range: &Range) -> Result<ControlFlow<()>, Failure> {

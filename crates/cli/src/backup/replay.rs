@@ -20,7 +20,6 @@ use crate::destination::Destination;
 use crate::exit::Exit;
 use crate::failure::Failure;
 use crate::local_time::{TimePoint, describe, local, revision_and_time};
-use crate::quote::quoted;
 use crate::scratch::scratch_for;
 use crate::snapshot::Console;
 
@@ -176,10 +175,9 @@ fn select_range<'a>(
         }
         // A hint must not offer the latest revision, which contains the mistake.
         (Some(range), None) if is_at_end(range) && target.is_in_the_future() => {
-            let archive = quoted(archive.location(""));
             return Err(Failure::new(Exit::Refused, format!("{wanted} is in the future"))
                 .hint("check the date and the time zone")
-                .hint(format!("to find the time, run: kvctl history --prefix '' --from {archive}"))
+                .hint("to find the time of a change, use `history` with --from")
                 .field("last_restorable_revision", range.last.revision.0));
         }
         (Some(range), None) if is_at_end(range) => {

@@ -70,8 +70,10 @@ fn parse_at(text: &str, now: &ZonedDateTime) -> Result<Timestamp, &'static str> 
     if is_now(&text) {
         return Ok(now.timestamp());
     }
-    if text.ends_with("ago") {
-        let span = text.parse::<Span>().map_err(|_| INVALID)?;
+    // The second form is that of `journalctl`.
+    if text.ends_with("ago") && !text.contains('/') || text.starts_with('-') {
+        let one = text.strip_prefix("an ").or(text.strip_prefix("a ")).map(|it| format!("1 {it}"));
+        let span = one.unwrap_or(text).parse::<Span>().map_err(|_| INVALID)?;
         let duration: SignedDuration =
             span.to_duration(SpanRelativeTo::days_are_24_hours()).map_err(|_| INVALID)?;
         return now.timestamp().checked_add(duration).map_err(|_| INVALID);
@@ -122,7 +124,10 @@ fn parse_offset(text: &str) -> Option<Offset> {
     let (sign, digits) = text.split_at_checked(1).filter(|(sign, _)| matches!(*sign, "+" | "-"))?;
     let padding = if digits.split(':').next()?.len() == 1 { "0" } else { "" };
     let midnight: Timestamp = format!("1970-01-01T00:00{sign}{padding}{digits}").parse().ok()?;
-    Offset::from_seconds(-i32::try_from(midnight.as_second()).ok()?).ok()
+    // This refuses most periods, such as `14:05-14:10`.
+    let is_in_use =
+        |seconds: &i32| (-12 * 3600..=14 * 3600).contains(seconds) && seconds % 900 == 0;
+    Offset::from_seconds(i32::try_from(-midnight.as_second()).ok().filter(is_in_use)?).ok()
 }
 
 impl<'a> Fields<'a> {
@@ -148,6 +153,7 @@ impl<'a> Fields<'a> {
             "" | "at" => Some(()),
             "today" => set(&mut self.days_ago, 0),
             "yesterday" => set(&mut self.days_ago, 1),
+            "noon" => set(&mut self.clock, "12:00"),
             "am" | "pm" => set(&mut self.is_afternoon, lower == "pm"),
             _ if word.contains('/') || word.chars().all(|it| it.is_ascii_alphabetic()) => {
                 set(&mut self.zone, word)
@@ -158,10 +164,13 @@ impl<'a> Fields<'a> {
 
     /// Adds a word that starts with a date, a time of day, or a number.
     fn add_digits(&mut self, word: &'a str) -> Option<()> {
-        if let Some((date, rest)) =
-            word.split_at_checked(10).filter(|it| it.0.get(4..5) == Some("-"))
-        {
-            set(&mut self.date, date.parse().ok()?)?;
+        let date_length = match word.as_bytes() {
+            [_, _, _, _, b'-' | b'/', ..] if !word.get(..4)?.contains(':') => Some(10),
+            bytes => bytes.get(..8).filter(|it| it.iter().all(u8::is_ascii_digit)).map(<[u8]>::len),
+        };
+        if let Some(length) = date_length {
+            let (date, rest) = word.split_at_checked(length)?;
+            set(&mut self.date, date.replace('/', "-").parse().ok()?)?;
             return self.add(rest.strip_prefix(['T', 't']).unwrap_or(rest));
         }
         let end = word.find(|it: char| !it.is_ascii_digit() && !":.,".contains(it));
@@ -178,7 +187,8 @@ impl<'a> Fields<'a> {
 
     fn time(&self) -> Option<Time> {
         let Some(clock) = self.clock else {
-            return self.is_afternoon.is_none().then_some(Time::MIN);
+            // `yesterday` alone could also mean 24 hours ago.
+            return (self.is_afternoon.is_none() && self.days_ago.is_none()).then_some(Time::MIN);
         };
         let (hour, rest) = clock.split_once(':').unwrap_or((clock, "00"));
         let hour = match (hour.parse::<u8>().ok()?, self.is_afternoon) {
@@ -290,6 +300,11 @@ mod tests {
             ("10m ago", "2026-12-27T11:50:00Z"),
             ("1h30m ago", "2026-12-27T10:30:00Z"),
             ("2 days ago", "2026-12-25T12:00:00Z"),
+            ("an hour ago", "2026-12-27T11:00:00Z"),
+            ("-5m", "2026-12-27T11:55:00Z"),
+            ("20261227T14:05:00Z", "2026-12-27T14:05:00Z"),
+            ("2026/12/26 noon", "2026-12-26T11:00:00Z"),
+            ("9:00-05:00", "2026-12-26T14:00:00Z"),
             ("Now", "2026-12-27T12:00:00Z"),
             ("23:50", "2026-12-26T22:50:00Z"),
             ("today 23:50", "2026-12-27T22:50:00Z"),
@@ -353,6 +368,8 @@ mod tests {
             "Sat 14:05",
             "9:00 10:00",
             "Dec 9:00",
+            "yesterday",
+            "14:05-14:10",
             "9:00 +01 CEST",
         ]) {
             assert!(parsed(text).is_err(), "{text}: {:?}", parsed(text));

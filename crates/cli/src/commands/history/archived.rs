@@ -1,17 +1,16 @@
 //! `history --from`: prints the changes in an archive, and the command that undoes a mistake.
 
-use std::ffi::OsStr;
 use std::io::{self, BufWriter, Stdout, Write};
 use std::ops::ControlFlow::{self, Break, Continue};
-use std::os::unix::ffi::OsStrExt;
 
 use kvstore::wire::feed::Moment;
-use kvstore::{KeyValue, Keys, Revision};
+use kvstore::{KeyValue, Revision};
 use serde_json::{Value, json};
 use tokio::task::spawn_blocking;
 
 use super::deletes::Deletes;
-use super::mistake::{Mistake, MistakeFinder, marks_namespace};
+use super::mistake::{MistakeFinder, marks_namespace};
+use super::proposal::{advice, revert_command};
 use super::{is_delete, is_selected, more_changes, no_changes, table};
 use crate::args::HistoryArgs;
 use crate::backup::{ArchivedRevision, ChangeQuery, read_changes};
@@ -22,9 +21,8 @@ use crate::failure::Failure;
 use crate::invocation::Invocation;
 use crate::key_filter::KeyFilter;
 use crate::key_output::{self, Shown};
-use crate::local_time::{describe, local, utc};
+use crate::local_time::{local, utc};
 use crate::output::{Format, visible, visible_short};
-use crate::quote::{quoted, quoted_at_prompt};
 use crate::snapshot::Console;
 
 /// This many rows wait at most until it is known whether the deletes among them are summarized.
@@ -59,70 +57,38 @@ fn list(
     (console, invocation): (&Console, &Invocation),
 ) -> Result<(), Failure> {
     let (mut printer, mut finder) = (Printer::new(console, args), MistakeFinder::default());
+    args.since.inspect(|it| console.note(&format!("the period starts at {}", local(*it))));
+    args.until.inspect(|it| console.note(&format!("the period ends at {}", local(*it))));
     let source = ((archive, &args.storage), &args.identities);
     let coverage = read_changes(source, query, console, &mut |mut revision| {
         let is_in_period = !query.starts_after(revision.moment);
-        finder.observe(&revision, is_in_period);
+        finder.observe_namespaces(&revision, is_in_period);
         revision.changes.retain(|change| {
             is_in_period
                 && (is_selected(&change.0, &query.filter, args.only) || marks_namespace(change))
         });
+        finder.observe(&revision);
         Ok(printer.print(&revision)?)
     })?;
-    // An incomplete list may lack the mistake.
-    let mistake =
-        finder.finish(&query.filter).filter(|_| printer.next.is_none() && printer.count > 0);
-    let command = mistake.as_ref().map(|it| revert_command(it, archive, args, invocation));
+    // The mistake may be among the changes that --limit has cut off.
+    let mistakes = if printer.next.is_none() { finder.finish(&query.filter) } else { Vec::new() };
+    let commands = mistakes.iter().map(|it| revert_command(it, archive, args, invocation));
     printer.finish(json!({
         "revision": coverage.last.revision.0,
         "changes_from": coverage.first.revision.0 + 1,
         "more": printer.next.is_some(),
-        "revert": command,
+        "revert": Vec::from_iter(commands.clone().flatten()),
     }))?;
-    match (printer.next, mistake.zip(command)) {
-        (Some(next), _) => console.note(&more_changes(next, printer.last)),
-        (None, Some((Mistake { description, moment, .. }, command))) => console.note(&format!(
-            "to undo {description} at {}, and all later changes of these keys, run:\n  {command}",
-            describe(moment)
-        )),
-        (None, None) => console.note(no_changes(&query.filter)),
+    if coverage.until_ms < query.until_ms {
+        console.note(&format!("the archive is complete until {}", local(coverage.until_ms)));
     }
+    match printer.next {
+        Some(next) => console.note(&more_changes(next, printer.last)),
+        None if printer.count == 0 => console.note(no_changes(&query.filter)),
+        None => {}
+    }
+    mistakes.iter().zip(commands).for_each(|(it, command)| console.note(&advice(it, command)));
     coverage.damage.map_or(Ok(()), Err)
-}
-
-fn revert_command(
-    Mistake { moment, filter, .. }: &Mistake,
-    archive: &Destination,
-    args: &HistoryArgs,
-    invocation: &Invocation,
-) -> String {
-    let word = |text: &OsStr| match invocation.is_at_prompt() {
-        true => quoted_at_prompt(&text.to_string_lossy()),
-        false => quoted(text),
-    };
-    let option = |name: &str, value: &OsStr| {
-        let separator = if value.as_bytes().starts_with(b"-") { '=' } else { ' ' };
-        format!("--{name}{separator}{}", word(value))
-    };
-    let (mut options, mut operands) = (Vec::new(), Vec::new());
-    match &filter.keys {
-        Keys::Prefix(prefix) => options.push(option("prefix", OsStr::from_bytes(prefix))),
-        Keys::Range(from, Some(to)) => {
-            let [from, to] = [from, to].map(|it| word(OsStr::from_bytes(it)));
-            options.push(format!("--range {from} {to}"));
-        }
-        Keys::Key(key) => operands.push(key.as_ref()),
-        _ => {}
-    }
-    options.extend(filter.namespace.iter().map(|it| option("namespace", it.as_ref())));
-    options.push(format!("--rev {}", moment.revision.0.saturating_sub(1)));
-    options.push(option("from", &archive.argument()));
-    let (storage, identities) = (&args.storage, &args.identities.identity);
-    options.extend(storage.s3_endpoint.iter().map(|it| option("s3-endpoint", it.as_ref())));
-    options.extend(storage.s3_credentials.iter().map(|it| option("s3-credentials", it.as_ref())));
-    options.extend(storage.instance_role.then(|| "--instance-role".to_owned()));
-    options.extend(identities.iter().map(|it| option("identity", it.as_ref())));
-    invocation.command("revert", &Vec::from_iter(options.iter().map(String::as_str)), &operands)
 }
 
 /// Lines are printed as they are known. A table or a document waits for the last.
@@ -152,6 +118,7 @@ impl<'a> Printer<'a> {
         let ArchivedRevision { moment, changes } = revision;
         let deleted = changes.iter().filter(|(entry, _)| is_delete(entry)).count();
         if self.held.len() >= HELD_ROWS_MAX
+            || changes.iter().any(marks_namespace)
             || self.deletes.as_ref().is_some_and(|it| it.ends_before(*moment, deleted))
         {
             self.end_deletes()?;
@@ -203,7 +170,7 @@ impl<'a> Printer<'a> {
     }
 
     fn end_deletes(&mut self) -> io::Result<()> {
-        if let Some(Deletes { first, last, keys, prefix }) =
+        if let Some(Deletes { first, last, keys, prefix, .. }) =
             self.deletes.take().filter(Deletes::is_large)
         {
             let revisions = match first.revision == last.revision {

@@ -17,6 +17,8 @@ pub(super) struct Deletes {
     pub(super) keys: u64,
     /// The longest prefix that all the keys have.
     pub(super) prefix: Bytes,
+    /// Each of its revisions is a large delete by itself.
+    pub(super) is_bulk: bool,
 }
 
 impl Deletes {
@@ -24,11 +26,11 @@ impl Deletes {
         self.keys >= LARGE_KEYS_MIN
     }
 
-    /// Whether the deletes end before a revision that deletes this many keys. A single large
-    /// request does not continue a few deletes that happen to precede it.
+    /// Whether the deletes end before a revision that deletes this many keys. A large request is
+    /// kept apart from the routine deletes around it.
     pub(super) fn ends_before(&self, moment: Moment, keys: usize) -> bool {
         moment.time_ms.saturating_sub(self.last.time_ms) > PAUSE_MS_MAX
-            || !self.is_large() && keys as u64 >= LARGE_KEYS_MIN
+            || keys > 0 && self.is_bulk != (keys as u64 >= LARGE_KEYS_MIN)
     }
 
     /// Adds a key to the open series, or begins one.
@@ -37,11 +39,18 @@ impl Deletes {
         moment: Moment,
         key: &Bytes,
     ) -> &'a Deletes {
-        let begun = || Deletes { first: moment, last: moment, keys: 0, prefix: key.clone() };
+        let begun = || Deletes {
+            first: moment,
+            last: moment,
+            keys: 0,
+            prefix: key.clone(),
+            is_bulk: false,
+        };
         let deletes = open.get_or_insert_with(begun);
         let shared = deletes.prefix.iter().zip(key).take_while(|(a, b)| a == b).count();
         deletes.prefix.truncate(shared);
         (deletes.last, deletes.keys) = (moment, deletes.keys + 1);
+        deletes.is_bulk |= deletes.first == moment && deletes.is_large();
         deletes
     }
 }

@@ -1,7 +1,7 @@
-//! Chooses the change that an operator most likely wants to undo: the deletion of a namespace of
-//! Kubernetes, or else the largest delete, or else the last change.
+//! Chooses the changes that an operator is likely to want undone: the deletions of Kubernetes
+//! namespaces, or else the largest deletes, or else the last change.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 
 use bytes::Bytes;
 use kvstore::store::Record;
@@ -11,16 +11,16 @@ use kvstore::{KeyValue, Keys};
 use super::deletes::Deletes;
 use super::is_delete;
 use crate::backup::ArchivedRevision;
-use crate::key_filter::{KeyFilter, split_namespace_key};
+use crate::key_filter::{KeyFilter, is_terminating_namespace, split_namespace_key};
 
-/// The field `phase` of a namespace that is being deleted, in protobuf and in JSON.
-const TERMINATING: [&[u8]; 2] = [b"\x0a\x0bTerminating", b"\"phase\":\"Terminating\""];
+/// Only the last deletions of this many namespaces are proposed.
+const NAMESPACES_MAX: usize = 5;
 
 pub(super) struct Mistake {
-    /// Completes the words "to undo".
     pub(super) description: String,
-    /// Its first revision.
-    pub(super) moment: Moment,
+    /// Its first revision; `None` for a namespace whose mark was not seen.
+    pub(super) moment: Option<Moment>,
+    /// The narrowest selection that has all of its keys.
     pub(super) filter: KeyFilter,
 }
 
@@ -28,79 +28,104 @@ pub(super) struct Mistake {
 pub(super) struct MistakeFinder {
     /// The key of each namespace that is being deleted, and when that began.
     terminating: BTreeMap<Bytes, Moment>,
-    namespace: Option<(Bytes, Moment)>,
-    /// Keys with a lease do not count, because they are usually deleted when it expires.
+    namespaces: VecDeque<(Bytes, Option<Moment>)>,
     open: Option<Deletes>,
-    largest: Option<Deletes>,
-    last: Option<Moment>,
+    /// The largest series of small requests, and of large ones.
+    largest: [Option<Deletes>; 2],
+    /// The keys of the last revision.
+    last: Option<Deletes>,
 }
 
-fn is_terminating(value: &[u8]) -> bool {
-    TERMINATING.iter().any(|field| value.windows(field.len()).any(|it| it == *field))
-}
-
-/// Kubernetes first marks a namespace, and deletes its objects seconds later. If the marked
-/// namespace were restored, it would be deleted again.
+/// Whether a change begins the deletion of a namespace.
 pub(super) fn marks_namespace((entry, previous): &(KeyValue, Option<Record>)) -> bool {
-    let was_active = |it: &Record| it.load().is_ok_and(|it| !is_terminating(it.entry().value));
-    split_namespace_key(&entry.key).is_some()
-        && is_terminating(&entry.value)
-        && previous.as_ref().is_some_and(was_active)
+    let was_active = |record: &Record| {
+        record.load().is_ok_and(|it| !is_terminating_namespace(&entry.key, it.entry().value))
+    };
+    is_terminating_namespace(&entry.key, &entry.value) && previous.as_ref().is_some_and(was_active)
+}
+
+/// Whether a deleted key was a Namespace object, and not another key with such a name.
+fn was_namespace((entry, previous): &(KeyValue, Option<Record>)) -> bool {
+    let is_object = |record: &Record| {
+        record.load().is_ok_and(|it| {
+            let value = it.entry().value;
+            value.starts_with(b"k8s") || is_terminating_namespace(&entry.key, value)
+        })
+    };
+    split_namespace_key(&entry.key).is_some() && previous.as_ref().is_some_and(is_object)
 }
 
 impl MistakeFinder {
-    /// A revision before the period only tells when the deletion of a namespace began.
-    pub(super) fn observe(&mut self, revision: &ArchivedRevision, is_in_period: bool) {
-        let ArchivedRevision { moment, changes } = revision;
-        for change @ (entry, _) in changes {
-            if marks_namespace(change) {
-                self.terminating.insert(entry.key.clone(), *moment);
-            }
-            let began = match is_delete(entry) {
-                true => self.terminating.remove(&entry.key),
-                false => self.terminating.get(&entry.key).copied(),
+    /// Takes each revision, also those before the period, which may have marked a namespace.
+    pub(super) fn observe_namespaces(&mut self, revision: &ArchivedRevision, is_in_period: bool) {
+        for change @ (entry, _) in &revision.changes {
+            let began = if marks_namespace(change) {
+                self.terminating.insert(entry.key.clone(), revision.moment);
+                Some(revision.moment)
+            } else if is_delete(entry) && was_namespace(change) {
+                self.terminating.remove(&entry.key)
+            } else {
+                continue;
             };
-            let is_latest =
-                |it: &Moment| self.namespace.as_ref().is_none_or(|own| own.1.index < it.index);
-            if let Some(began) = began.filter(|it| is_in_period && is_latest(it)) {
-                self.namespace = Some((entry.key.clone(), began));
+            let deletion = (entry.key.clone(), began);
+            if is_in_period && !self.namespaces.contains(&deletion) {
+                self.namespaces.push_back(deletion);
+                self.namespaces.drain(..self.namespaces.len().saturating_sub(NAMESPACES_MAX));
             }
         }
-        if !is_in_period {
-            return;
-        }
-        let deleted = changes.iter().filter(|(entry, previous)| {
-            is_delete(entry) && previous.as_ref().is_none_or(|it| it.lease().is_none())
+    }
+
+    /// Takes the changes that are listed. Deletes of keys with a lease do not count, because that
+    /// has usually expired.
+    pub(super) fn observe(&mut self, ArchivedRevision { moment, changes }: &ArchivedRevision) {
+        let counted = changes.iter().filter(|(entry, previous)| {
+            !is_delete(entry) || previous.as_ref().is_none_or(|it| it.lease().is_none())
         });
+        let deleted = counted.clone().filter(|(entry, _)| is_delete(entry));
         if self.open.as_ref().is_some_and(|it| it.ends_before(*moment, deleted.clone().count())) {
             self.close();
         }
         deleted.for_each(|(entry, _)| _ = Deletes::add(&mut self.open, *moment, &entry.key));
-        self.last = Some(*moment);
+        let mut keys = None;
+        counted.for_each(|(entry, _)| _ = Deletes::add(&mut keys, *moment, &entry.key));
+        self.last = keys.or(self.last.take());
     }
 
     fn close(&mut self) {
-        let keys_min = self.largest.as_ref().map_or(0, |it| it.keys);
-        let closed = self.open.take().filter(|it| it.is_large() && it.keys >= keys_min);
-        self.largest = closed.or(self.largest.take());
+        let Some(closed) = self.open.take().filter(Deletes::is_large) else { return };
+        let [of_small, of_large] = &mut self.largest;
+        let largest = if closed.is_bulk { of_large } else { of_small };
+        if largest.as_ref().is_none_or(|it| it.keys <= closed.keys) {
+            *largest = Some(closed);
+        }
     }
 
-    /// `filter` has selected the changes.
-    pub(super) fn finish(mut self, filter: &KeyFilter) -> Option<Mistake> {
-        if let Some((key, moment)) = &self.namespace {
+    /// `filter` has selected the changes. The most likely mistake comes last.
+    pub(super) fn finish(mut self, filter: &KeyFilter) -> Vec<Mistake> {
+        let of_namespace = |(key, moment): &(Bytes, _)| {
             let (prefix, name) = split_namespace_key(key)?;
             let filter = KeyFilter { keys: Keys::prefix(prefix), namespace: Some(name.to_owned()) };
             let description = format!("the deletion of the namespace {}", name.escape_debug());
-            return Some(Mistake { description, moment: *moment, filter });
+            Some(Mistake { description, moment: *moment, filter })
+        };
+        if !self.namespaces.is_empty() {
+            return self.namespaces.iter().filter_map(of_namespace).collect();
         }
-        let (last, filter) = (self.last?, filter.clone());
-        let at_end = self.open.clone().filter(|it| it.last == last && it.keys > 1);
         self.close();
-        Some(match self.largest.or(at_end) {
-            Some(Deletes { first, keys, .. }) => {
-                Mistake { description: format!("the delete of {keys} keys"), moment: first, filter }
-            }
-            None => Mistake { description: "the last change".to_owned(), moment: last, filter },
-        })
+        let of_deletes =
+            |it: Deletes| narrowed(format!("the delete of {} keys", it.keys), it, filter);
+        let largest = Vec::from_iter(self.largest.into_iter().flatten().map(of_deletes));
+        let last = self.last.map(|it| narrowed("the last change".to_owned(), it, filter));
+        if largest.is_empty() { Vec::from_iter(last) } else { largest }
     }
+}
+
+fn narrowed(description: String, changed: Deletes, filter: &KeyFilter) -> Mistake {
+    let keys = match &filter.keys {
+        _ if changed.keys == 1 => Keys::Key(changed.prefix),
+        Keys::Prefix(_) => Keys::Prefix(changed.prefix),
+        keys => keys.clone(),
+    };
+    let filter = KeyFilter { keys, namespace: filter.namespace.clone() };
+    Mistake { description, moment: Some(changed.first), filter }
 }

@@ -3,6 +3,7 @@
 mod archived;
 mod deletes;
 mod mistake;
+mod proposal;
 
 use std::io::{self, BufWriter, Write};
 use std::time::{Instant, UNIX_EPOCH};
@@ -39,6 +40,8 @@ pub(super) async fn history(context: &CommandContext, args: HistoryArgs) -> Resu
             "the history starts at revision {oldest}; to read the value before a change, use: get \
              KEY --rev N"
         ));
+        context
+            .note("earlier changes are compacted; to read them from an archive, add --from DEST");
     }
     let mut out = BufWriter::new(io::stdout());
     let (mut kept, mut count, mut last) = (Vec::new(), 0, None);
@@ -76,10 +79,6 @@ pub(super) async fn history(context: &CommandContext, args: HistoryArgs) -> Resu
     context.trace(stream.revision(), start);
     match next {
         Some(next) => context.note(&more_changes(next, last)),
-        None if count == 0 && args.rev == 0 && oldest > FIRST_WRITE => context.note(&format!(
-            "{}; earlier changes are compacted; to read them from an archive, add --from DEST",
-            no_changes(&filter)
-        )),
         None if count == 0 => context.note(no_changes(&filter)),
         None => {}
     }

@@ -6,7 +6,7 @@ mod spool;
 use std::io::{self, Write};
 
 use futures_util::{StreamExt, stream};
-use kvstore::{Client, Error, ErrorKind, Revision};
+use kvstore::{Client, Error, ErrorKind, Keys, Revision};
 use serde_json::{Value, json};
 
 use self::spool::{Action, Spool, Step};
@@ -15,6 +15,7 @@ use crate::args::RevertArgs;
 use crate::context::{CommandContext, ask, can_ask};
 use crate::exit::Exit;
 use crate::failure::Failure;
+use crate::key_filter::{KeyFilter, is_terminating_namespace};
 use crate::output::{Answer, Format, json_key, visible};
 
 const WRITES_IN_FLIGHT: usize = 64;
@@ -24,7 +25,8 @@ pub(super) async fn run(context: &CommandContext, args: RevertArgs) -> Result<()
     let (filter, is_dry_run) = (args.keys.selected()?, args.dry_run);
     // Loading an archive takes long, so an unusable cluster is reported first.
     plan::list(context, &filter).keys_only().limit(1).await?;
-    let (earlier, revision) = plan::earlier_keys(context, filter.clone(), args).await?;
+    let (mut earlier, revision) = plan::earlier_keys(context, filter.clone(), args).await?;
+    check_earlier(context, (&filter, revision), &mut earlier)?;
     let mut plan = plan::plan(context, &filter, earlier).await?;
     // A reader that has left must not make the command look successful.
     let unprinted = |failure: Failure| match is_dry_run {
@@ -63,6 +65,38 @@ pub(super) async fn run(context: &CommandContext, args: RevertArgs) -> Result<()
         )
         .hint(format!("to see what remains, run the command again with --rev {revision}"))),
     }
+}
+
+/// Reports an earlier state that is unlikely to be the wanted one.
+fn check_earlier(
+    context: &CommandContext,
+    (filter, revision): (&KeyFilter, Revision),
+    earlier: &mut Spool,
+) -> Result<(), Failure> {
+    match (&filter.namespace, &filter.keys) {
+        _ if earlier.counts != [0; 4] => {}
+        (Some(name), _) => {
+            let text = format!("the namespace {name} had no keys at revision {revision}");
+            return Err(Failure::new(Exit::NotFound, text).hint("check its name and the revision"));
+        }
+        (None, Keys::Key(_)) => context.note(&format!(
+            "this key did not exist at revision {revision}; to match a key prefix, use --prefix"
+        )),
+        _ => {}
+    }
+    for step in earlier.steps()? {
+        let Step { key, value, .. } = step?;
+        if is_terminating_namespace(&key, &value) {
+            let text = format!("Kubernetes was deleting {} at revision {revision}", visible(&key));
+            if filter.namespace.is_some() {
+                return Err(Failure::new(Exit::Refused, text)
+                    .detail("it would delete the restored namespace again")
+                    .hint("to find the revision before that, use `history` with --from"));
+            }
+            context.warn(&format!("{text}, and will delete it again"));
+        }
+    }
+    Ok(())
 }
 
 async fn apply(
