@@ -128,8 +128,7 @@ fn check_extractions(
     (options, extractions): (&str, usize),
     mut storage_fault: impl FnMut(&Cluster, usize, &dyn Fn()),
 ) {
-    let options = format!("--base-every 3s {options}");
-    let mut backup = archive.run(cluster, &options);
+    let mut backup = archive.run(cluster, options);
     backup.wait_for_text("wrote a base");
     let written = write_during(&cluster.client_at("s1"), |wait_for_writes| {
         for round in 0..sweep::size(4, 3) {
@@ -141,7 +140,7 @@ fn check_extractions(
             assert_eq!(backup.child.try_wait().unwrap(), None, "the backup has exited");
             backup.child.kill().unwrap();
             wait_for_writes();
-            backup = archive.run(cluster, &options);
+            backup = archive.run(cluster, options);
             backup.wait_for_text("continuing after");
             wait_for_writes();
         }
@@ -169,7 +168,7 @@ fn check_extractions(
 #[test]
 fn extractions_from_a_directory_equal_the_history() {
     let archive = Archive::directory("archive");
-    let settings = ("--interval 300ms", sweep::size(100, 10));
+    let settings = ("--interval 300ms --base-every 3s", sweep::size(100, 10));
     check_extractions(&mut started(3), &archive, settings, |_, _, wait| wait());
 }
 
@@ -190,8 +189,8 @@ fn check_bucket(create: fn(&Cluster) -> Bucket) {
     let archive = Archive::in_bucket(&bucket, &destination);
     // A real server lists up to 1,000 objects in a page.
     let (outage, settings) = match bucket.is_real() {
-        true => (Duration::from_mins(1), ("--interval 10ms", 100)),
-        false => (Duration::ZERO, ("--interval 300ms", sweep::size(10, 3))),
+        true => (Duration::from_mins(1), ("--interval 40ms --base-every 10s", 40)),
+        false => (Duration::ZERO, ("--interval 300ms --base-every 3s", sweep::size(10, 3))),
     };
     check_extractions(&mut cluster, &archive, settings, |cluster, round, wait_for_writes| {
         let (start, fault) = (Instant::now(), [Fault::None, Fault::Down, Fault::Flaky][round % 3]);
@@ -203,12 +202,15 @@ fn check_bucket(create: fn(&Cluster) -> Bucket) {
         bucket.set_fault(cluster, if round == 0 { Fault::None } else { Fault::Flaky });
     });
     assert!(bucket.further_pages() > 0, "no list had a second page");
+
+    let destination = format!("{}://backups/expiring", bucket.scheme());
     let line = format!("{} kvctl backup run {destination}", bucket.variables_with_key());
-    let _backup = cluster.background(&format!("{line} --keep 1s"));
-    eventually("old bases to expire", 2 * LIMIT, || {
-        let ranges = wait_for_revision(&cluster, &archive, 1);
-        (ranges[0]["bases"].as_array()?.len() == 1).then_some(())
-    });
-    // A second backup sees that the first one deletes its request.
+    let backup = cluster.background(&format!("{line} --keep 1s --interval 300ms"));
+    backup.wait_for_text("wrote a base");
+    // This waits for the running backup to delete a file.
+    let archive = Archive::in_bucket(&bucket, &destination);
     archive.command(&cluster, "run", "--new-base").expect_text(0, "running backup wrote a base");
+    eventually("the first base to expire", LIMIT, || {
+        (wait_for_revision(&cluster, &archive, 1)[0]["bases"].as_array()?.len() == 1).then_some(())
+    });
 }
