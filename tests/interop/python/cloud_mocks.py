@@ -7,7 +7,7 @@ import socket
 import socketserver
 import ssl
 import threading
-from datetime import datetime, timedelta, timezone
+from datetime import UTC, datetime, timedelta
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from urllib.parse import parse_qs, unquote, urlsplit
 
@@ -94,7 +94,7 @@ class CloudHandler(BaseHTTPRequestHandler):
         if path == "/identity":
             return self.oauth("azure", query["client_id"])
         identity = query.get("WebIdentityToken") or self.headers["Authorization"]
-        end = datetime.now(timezone.utc) + timedelta(seconds=LIFETIME_SECONDS["aws"])
+        end = datetime.now(UTC) + timedelta(seconds=LIFETIME_SECONDS["aws"])
         token = self.server.issue(identity or self.headers["X-aws-ec2-metadata-token"])
         fields = {"AccessKeyId": token, "SecretAccessKey": "s", "Expiration": end.isoformat()}
         if query.get("Action") != "AssumeRoleWithWebIdentity":
@@ -105,7 +105,7 @@ class CloudHandler(BaseHTTPRequestHandler):
 
     def oauth(self, cloud, identity):
         seconds = LIFETIME_SECONDS[cloud]
-        end = str(int(datetime.now(timezone.utc).timestamp()) + seconds)
+        end = str(int(datetime.now(UTC).timestamp()) + seconds)
         token = self.server.issue(identity)
         return json.dumps({"access_token": token, "expires_in": seconds, "expires_on": end})
 

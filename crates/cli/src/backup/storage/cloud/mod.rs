@@ -35,6 +35,8 @@ use crate::failure::Failure;
 use crate::output::visible;
 use crate::runtime;
 
+const INVALID_KEY: &str = "a key or a token contains a line break or a character that is not ASCII";
+
 trait Store: ObjectStore + PaginatedListStore {}
 
 impl<T: ObjectStore + PaginatedListStore> Store for T {}
@@ -85,11 +87,9 @@ impl From<object_store::Error> for StorageError {
         // The error of the parser would quote the response, which may have credentials.
         let malformed = find_cause::<serde_json::Error>(&error)
             .map(|_| "the response with the credentials is malformed".to_owned());
+        let cause = root_cause(&error).replace("failed to parse header value", INVALID_KEY);
         let is_transient = !matches!(error, object_store::Error::NotFound { .. });
-        StorageError {
-            text: connection.or(malformed).unwrap_or_else(|| root_cause(&error)),
-            is_transient,
-        }
+        StorageError { text: connection.or(malformed).unwrap_or(cause), is_transient }
     }
 }
 
