@@ -31,7 +31,7 @@ impl Archive {
         Archive { variables: bucket.variables(), destination: destination.to_owned() }
     }
 
-    fn line(&self, command: &str, options: &str) -> String {
+    pub(super) fn line(&self, command: &str, options: &str) -> String {
         format!("{} kvctl backup {command} {} {options}", self.variables, self.destination)
     }
 

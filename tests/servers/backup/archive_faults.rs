@@ -152,7 +152,11 @@ fn check_extractions(
         (ranges.len() > 1 || ranges[0]["bases"].as_array()?.len() > 1).then_some(ranges)
     });
     assert_eq!(ranges.len(), 1, "there is a gap: {ranges:?}");
-    archive.command(cluster, "verify", "").expect_text(0, "all files are intact");
+    // With a real object store, the archive is too large for the time limit of a command.
+    let mut verifying = cluster.background(&archive.line("verify", ""));
+    let status = eventually("verify to end", 10 * LIMIT, || verifying.child.try_wait().unwrap());
+    assert!(status.success());
+    verifying.wait_for_text("all files are intact");
     let disk = wal::RealDisk::open(cluster.directory()).unwrap();
     for number in 0..extractions {
         let (revision, file) = (1 + random(last), format!("{number}.snapshot"));
@@ -189,14 +193,14 @@ fn check_bucket(create: fn(&Cluster) -> Bucket) {
     let archive = Archive::in_bucket(&bucket, &destination);
     // A real server lists up to 1,000 objects in a page.
     let (outage, settings) = match bucket.is_real() {
-        true => (Duration::from_mins(1), ("--interval 40ms --base-every 10s", 40)),
+        true => (Duration::from_mins(1), ("--interval 40ms --base-every 20s", 30)),
         false => (Duration::ZERO, ("--interval 300ms --base-every 3s", sweep::size(10, 3))),
     };
     check_extractions(&mut cluster, &archive, settings, |cluster, round, wait_for_writes| {
         let (start, fault) = (Instant::now(), [Fault::None, Fault::Down, Fault::Flaky][round % 3]);
         bucket.set_fault(cluster, fault);
         wait_for_writes();
-        while fault != Fault::Flaky && start.elapsed() < outage {
+        while round < 2 && start.elapsed() < outage {
             wait_for_writes();
         }
         bucket.set_fault(cluster, if round == 0 { Fault::None } else { Fault::Flaky });

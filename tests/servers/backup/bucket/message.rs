@@ -22,19 +22,43 @@ pub(super) fn error(request: &Request, status: u16, code: &str) -> Vec<u8> {
 
 impl Request {
     pub(super) fn read(stream: &TcpStream) -> io::Result<Request> {
-        let (mut input, mut head) = (BufReader::new(stream), String::new());
-        while input.read_line(&mut head)? > 2 {}
-        let head = head.strip_suffix("\r\n").ok_or(io::ErrorKind::UnexpectedEof)?.to_owned();
-        let length = head.lines().find_map(|it| it.strip_prefix("content-length: ")?.parse().ok());
-        let mut body = vec![0; length.unwrap_or(0)];
+        let mut input = BufReader::new(stream);
+        let head = read_head(&mut input)?;
+        let mut body = vec![0; length(&head)];
         input.read_exact(&mut body).map(|()| Request { head, body })
     }
 
+    /// Does not wait for the end of the connection, which SeaweedFS sometimes leaves open.
     pub(super) fn forward(&self, address: SocketAddrV4) -> io::Result<Vec<u8>> {
-        let (mut stream, mut response) = (TcpStream::connect(address)?, Vec::new());
-        stream.write_all(
-            &[self.head.as_bytes(), b"Connection: close\r\n\r\n", &self.body].concat(),
-        )?;
-        stream.read_to_end(&mut response).map(|_| response)
+        let mut stream = TcpStream::connect(address)?;
+        stream.write_all(&[self.head.as_bytes(), b"\r\n", &self.body].concat())?;
+        let mut input = BufReader::new(&stream);
+        let head = read_head(&mut input)?;
+        let mut body = vec![0; if self.head.starts_with("HEAD") { 0 } else { length(&head) }];
+        input.read_exact(&mut body)?;
+        let is_chunked = header(&head, "transfer-encoding").is_some();
+        while is_chunked && !self.head.starts_with("HEAD") && !body.ends_with(b"\r\n0\r\n\r\n") {
+            if input.read_until(b'\n', &mut body)? == 0 || body == b"0\r\n\r\n" {
+                break;
+            }
+        }
+        let head = head.replace("Connection: keep-alive\r\n", "") + "Connection: close\r\n\r\n";
+        Ok([head.as_bytes(), &body].concat())
     }
+}
+
+/// Returns the lines before the empty one.
+fn read_head(input: &mut impl BufRead) -> io::Result<String> {
+    let mut head = String::new();
+    while input.read_line(&mut head)? > 2 {}
+    Ok(head.strip_suffix("\r\n").ok_or(io::ErrorKind::UnexpectedEof)?.to_owned())
+}
+
+fn header<'a>(head: &'a str, name: &str) -> Option<&'a str> {
+    let mut fields = head.lines().filter_map(|line| line.split_once(": "));
+    fields.find(|(own, _)| own.eq_ignore_ascii_case(name)).map(|(_, value)| value)
+}
+
+fn length(head: &str) -> usize {
+    header(head, "content-length").map_or(0, |it| it.parse().unwrap())
 }
