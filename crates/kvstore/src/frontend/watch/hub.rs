@@ -12,7 +12,7 @@ use tokio::sync::mpsc;
 use tokio::task::yield_now;
 use tokio::time::sleep;
 
-use super::page::PageValues;
+use super::page::{PageReader, PageValues};
 use super::poll::{PageCache, PageRequest, Polls, Served, Subscriber, Subscription, watcher_bytes};
 use super::registry::{Client, EARLIER_VIEW_AGE_MAX, Need, Registry};
 use crate::frontend::handle::Handle;
@@ -35,6 +35,9 @@ const UNCROWDED_WATCHES_MAX: u32 = 32;
 /// The pause that streams require: for each stream or watch that was served, and at most.
 const STREAM_PAUSE: Duration = Duration::from_micros(60);
 const STREAM_PAUSE_MAX: Duration = Duration::from_millis(20);
+
+/// While events are too rare to share a response, the full pause would only delay them.
+const UNBATCHED_PAUSE_DIVISOR: u32 = 3;
 
 /// The pause that long polls require: for each page, which also costs a request, and at most.
 const POLL_PAUSE: Duration = Duration::from_micros(100);
@@ -177,14 +180,21 @@ impl WatchHub {
         }
         flush();
         *is_crowded = reader.served > UNCROWDED_WATCHES_MAX;
-        let stream_pause = match reader.can_read() {
-            true => STREAM_PAUSE.saturating_mul(reader.served.max(stream_turns)),
-            false => STREAM_PAUSE_MAX,
-        };
-        stream_pause.min(STREAM_PAUSE_MAX).max(poll_pause.min(POLL_PAUSE_MAX))
+        stream_pause(&reader, stream_turns).max(poll_pause.min(POLL_PAUSE_MAX))
     }
 
     fn update<T>(&self, change: impl FnOnce(&mut Registry) -> T) -> T {
         self.handle.watches().update(change)
     }
+}
+
+/// The pause that streams require after a round in which they have had this many turns.
+fn stream_pause(reader: &PageReader<'_>, turns: u32) -> Duration {
+    if !reader.can_read() {
+        return STREAM_PAUSE_MAX;
+    }
+    // Without a new revision, a turn that gets no page has only responded to a request.
+    let searches = if reader.first_unseen <= reader.view.revision() { turns } else { 0 };
+    let pause = STREAM_PAUSE.saturating_mul(reader.served.max(searches)).min(STREAM_PAUSE_MAX);
+    if reader.has_batched { pause } else { pause / UNBATCHED_PAUSE_DIVISOR }
 }

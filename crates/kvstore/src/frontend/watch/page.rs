@@ -80,7 +80,9 @@ pub(super) struct PageReader<'a> {
     pub(super) recent: WatchReader<'a>,
     /// The number of pages with events that watches have got in this round.
     pub(super) served: u32,
-    /// Whether that number was large in the previous round.
+    /// Whether one of them has several revisions, so that a pause has saved responses.
+    pub(super) has_batched: bool,
+    /// Whether `served` was large in the previous round.
     pub(super) is_crowded: bool,
     pub(super) values: PageValues,
     /// The store before recent compactions, oldest first.
@@ -175,6 +177,7 @@ impl<'a> PageReader<'a> {
             first_unseen,
             recent,
             served: 0,
+            has_batched: false,
             is_crowded: false,
             values: PageValues::default(),
             earlier,
@@ -204,6 +207,7 @@ impl<'a> PageReader<'a> {
         let loaded = self.values.load(selected.map_err(PageError::Rejected)?)?;
         let page =
             Arc::new(Page::encode(loaded.events(), loaded.next, format, self.memory.clone()));
+        self.has_batched |= page.revisions.len() > 1;
         if self.cache_bytes >= CACHE_BYTES_MAX {
             (self.cache, self.cache_bytes) = (BTreeMap::new(), 0);
         }
