@@ -94,6 +94,8 @@ pub mod frontend;
 pub mod leader;
 #[cfg(feature = "service")]
 mod machine;
+#[doc(hidden)]
+pub mod memory_limit;
 #[cfg(feature = "service")]
 #[doc(hidden)]
 pub mod metrics;
@@ -150,3 +152,10 @@ pub use store::{Fence, Keys, LeaseId, ParseFenceError, ParseLeaseIdError, Revisi
 
 /// The default of `[limits] cache`. The page cache of the operating system serves the other reads.
 const CACHE_BYTES: u64 = 64 << 20;
+
+/// The same for this process. A small container needs most of its memory for pending values.
+fn default_cache_bytes() -> u64 {
+    static LIMIT: std::sync::LazyLock<Option<u64>> =
+        std::sync::LazyLock::new(memory_limit::limit_bytes);
+    LIMIT.map_or(CACHE_BYTES, |limit| CACHE_BYTES.min(limit / 16))
+}

@@ -18,6 +18,5 @@
 #![cfg_attr(test, allow(clippy::disallowed_methods, reason = "most tests have no value files"))]
 
 pub mod database;
-pub mod memory;
 pub mod names;
 pub mod takeover;

@@ -472,7 +472,7 @@ impl Default for FullConfig {
             raft: RaftConfig::default(),
             wal: WalOptions::default(),
             limits: Limits::default(),
-            cache_bytes: crate::CACHE_BYTES,
+            cache_bytes: crate::default_cache_bytes(),
             history: HistoryConfig::default(),
             http: HttpConfig::default(),
             auth: AuthConfig::default(),

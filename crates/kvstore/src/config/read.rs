@@ -324,7 +324,7 @@ fn limits_config(limits: &Table<'_>) -> Result<Limits, ConfigError> {
 }
 
 fn cache_bytes(limits: &Table<'_>) -> Result<u64, ConfigError> {
-    Ok(limits.size("cache", 0..=1024 * GIBIBYTE)?.unwrap_or(crate::CACHE_BYTES))
+    Ok(limits.size("cache", 0..=1024 * GIBIBYTE)?.unwrap_or_else(crate::default_cache_bytes))
 }
 
 impl<'a> Table<'a> {

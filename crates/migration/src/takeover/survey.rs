@@ -71,7 +71,7 @@ impl<'a> Survey<'a> {
             is_installed: false,
         };
         let (memory, disk) =
-            ((0, crate::memory::limit_bytes()), (0, free_disk_bytes(&directory.member)));
+            ((0, kvstore::memory_limit::limit_bytes()), (0, free_disk_bytes(&directory.member)));
         let (conversion, reused_bytes, quota, exceeded_quota) = Default::default();
         let mut survey = Survey {
             options,

@@ -168,7 +168,7 @@ impl EtcdSnapshot {
             Ok(None)
         };
         let needed = self.contents.keys.memory_bytes();
-        if migration::memory::limit_bytes().is_some_and(|limit| limit < needed) {
+        if kvstore::memory_limit::limit_bytes().is_some_and(|limit| limit < needed) {
             return without(&format!("it needs {} of memory", size(needed)));
         }
         let failed = |error| failure(&self.path, error);

@@ -1,0 +1,52 @@
+//! How much memory this process can use.
+
+use std::fs;
+use std::path::Path;
+
+/// The memory of the machine, or the limit of this process's control group if that is lower.
+#[must_use]
+pub fn limit_bytes() -> Option<u64> {
+    find_limit(&|path| fs::read_to_string(path).ok())
+}
+
+fn find_limit(read: &dyn Fn(&Path) -> Option<String>) -> Option<u64> {
+    let machine = read(Path::new("/proc/meminfo"))?;
+    let kilobytes: u64 = machine.split_whitespace().nth(1)?.parse().ok()?;
+    let groups = read(Path::new("/proc/self/cgroup")).unwrap_or_default();
+    let mut files = Vec::new();
+    for line in groups.lines() {
+        let (root, group, name) = match (line.strip_prefix("0::"), line.split_once(":memory:")) {
+            (Some(group), _) => ("/sys/fs/cgroup", group, "memory.max"),
+            (_, Some((_, group))) => ("/sys/fs/cgroup/memory", group, "memory.limit_in_bytes"),
+            _ => continue,
+        };
+        // A parent may have the limit, and a container may see its own group as the root.
+        let parents = Path::new(group.trim_start_matches('/')).ancestors();
+        files.extend(parents.map(|parent| Path::new(root).join(parent).join(name)));
+    }
+    let limits = files.iter().filter_map(|file| read(file)?.trim().parse().ok());
+    limits.chain([kilobytes << 10]).min()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::find_limit;
+
+    #[test]
+    fn the_lowest_limit_of_the_machine_and_the_groups_counts() {
+        for (groups, file, expected) in [
+            ("0::/pod/app", "/sys/fs/cgroup/pod/app/memory.max", 512),
+            ("0::/pod/app", "/sys/fs/cgroup/pod/memory.max", 512),
+            ("0::/", "/sys/fs/cgroup/memory.max", 512),
+            ("3:cpu:/\n4:memory:/docker/a", "/sys/fs/cgroup/memory/memory.limit_in_bytes", 512),
+            ("0::/pod/app", "/sys/fs/cgroup/other/memory.max", 8192),
+        ] {
+            let limit = find_limit(&|path| match path.to_str().unwrap() {
+                "/proc/meminfo" => Some("MemTotal: 8 kB".to_owned()),
+                "/proc/self/cgroup" => Some(groups.to_owned()),
+                path => Some(if path == file { "512\n" } else { "max\n" }.to_owned()),
+            });
+            assert_eq!(limit, Some(expected), "{groups}, {file}");
+        }
+    }
+}
