@@ -112,6 +112,7 @@ impl<R: Requester> Service<R> {
     /// Ends the waits that are over, and the requests whose deadline has passed. A server without a
     /// replica takes no turns, and must call this itself.
     pub fn end_waits(&mut self, host: &mut impl Host, now: Duration) {
+        self.admission.end_recheck(now);
         while let Some(&(revision, key)) = self.waiting_for_revision.first()
             && host.store().map(Store::revision).is_none_or(|current| current >= revision)
         {
@@ -167,7 +168,13 @@ impl<R: Requester> Service<R> {
         let waits = [self.waiting_for_leader.first(), self.revision_deadlines.first()];
         let needs_scan = self.forwarder.bytes() + self.admission.bytes() > 0;
         let scan = needs_scan.then_some(self.next_deadline_scan);
-        waits.into_iter().flatten().map(|(at, _)| *at).chain(scan).min()
+        waits
+            .into_iter()
+            .flatten()
+            .map(|(at, _)| *at)
+            .chain(scan)
+            .chain(self.admission.recheck_at())
+            .min()
     }
 
     /// Rejects new requests from now on, and ends those that only wait.

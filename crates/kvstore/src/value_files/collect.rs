@@ -13,7 +13,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use raft::storage::{Attachment, AttachmentId};
 
 use super::file::ValueFile;
-use super::flush::{Batch, encode};
+use super::flush::Batch;
 use super::value::StoredValue;
 use super::{ValueFiles, locked};
 
@@ -204,8 +204,7 @@ impl ValueFiles {
         if batch.is_empty() {
             return Ok(());
         }
-        let content = encode(batch)?;
-        let bytes = self.write(&content, batch, Some(checkpoint_bytes))?;
+        let bytes = self.write(batch, Some(checkpoint_bytes), &|_| {})?;
         self.counters.collected_bytes.fetch_add(bytes, Relaxed);
         Ok(())
     }

@@ -51,16 +51,19 @@ pub(super) struct ValueFile {
 }
 
 /// The bytes of a file that is to be written.
-pub(super) struct Content {
-    pub(super) bytes: Vec<u8>,
+pub(super) struct Content<'a> {
+    /// The whole file if it is compressed, and otherwise its header.
+    start: Vec<u8>,
+    /// The values that follow. They are not copied, because they are as large as the file.
+    uncompressed: Vec<&'a [u8]>,
     pub(super) header_bytes: u32,
     /// The offset and the size of each value.
     pub(super) places: Vec<(u32, u32)>,
 }
 
-impl Content {
+impl<'a> Content<'a> {
     /// The values must add up to much less than 4 GiB.
-    pub(super) fn of(values: &[&[u8]]) -> io::Result<Content> {
+    pub(super) fn of(values: &[&'a [u8]]) -> io::Result<Content<'a>> {
         let (mut compressor, mut frame) = (Compressor::new(LEVEL)?, Vec::new());
         let is_compressible = samples(values, PROBES)
             .any(|sample| compress(&mut compressor, sample, &mut frame).is_some());
@@ -68,20 +71,26 @@ impl Content {
         compressor.set_dictionary(LEVEL, &dictionary)?;
 
         let checksum = crc32fast::hash(&dictionary).to_le_bytes();
-        let mut bytes = [PREFIX.as_slice(), &checksum, &dictionary].concat();
-        let header_bytes = bytes.len() as u32;
-        if !is_compressible {
-            bytes.reserve_exact(values.iter().map(|value| value.len()).sum());
-        }
-        let append = |value: &&[u8]| {
+        let mut start = [PREFIX.as_slice(), &checksum, &dictionary].concat();
+        let (header_bytes, mut uncompressed) = (start.len() as u32, Vec::new());
+        let (mut places, mut offset) = (Vec::with_capacity(values.len()), header_bytes);
+        for &value in values {
             let compressed = is_compressible.then(|| compress(&mut compressor, value, &mut frame));
-            let (offset, stored) = (bytes.len(), compressed.flatten().unwrap_or(value));
-            bytes.extend_from_slice(stored);
-            (offset as u32, stored.len() as u32)
-        };
-        let places = values.iter().map(append).collect();
-        bytes.extend_from_within(..copy_bytes(header_bytes) as usize);
-        Ok(Content { bytes, header_bytes, places })
+            let stored = compressed.flatten().unwrap_or(value);
+            match is_compressible {
+                true => start.extend_from_slice(stored),
+                false => uncompressed.push(value),
+            }
+            places.push((offset, stored.len() as u32));
+            offset += stored.len() as u32;
+        }
+        start.extend_from_within(..copy_bytes(header_bytes) as usize);
+        Ok(Content { start, uncompressed, header_bytes, places })
+    }
+
+    /// The file is their concatenation.
+    pub(super) fn parts(&self) -> Vec<&[u8]> {
+        [self.start.as_slice()].into_iter().chain(self.uncompressed.iter().copied()).collect()
     }
 }
 

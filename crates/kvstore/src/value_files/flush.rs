@@ -5,6 +5,8 @@ use std::io;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, MutexGuard, Weak};
 
+use raft::storage::AddOptions;
+
 use super::file::{Content, ValueFile};
 use super::value::{Place, StoredValue};
 use super::{ValueFiles, locked};
@@ -37,6 +39,11 @@ impl ValueFiles {
     /// How many more bytes may become pending before commands wait.
     pub(crate) fn pending_room(&self) -> u64 {
         self.pending_bytes_max.load(Relaxed).saturating_sub(self.pending_bytes())
+    }
+
+    /// How much of the next file is still to be written.
+    pub(crate) fn unflushed_bytes(&self) -> u64 {
+        self.options.file_bytes.saturating_sub(self.flush_progress_bytes.load(Relaxed))
     }
 
     /// If far more than the limit is pending, such as after an upgrade, commands do not wait for
@@ -133,7 +140,11 @@ impl ValueFiles {
         if batch.is_empty() {
             return Ok(());
         }
-        let written = encode(&batch).and_then(|it| self.write(&it, &batch, checkpoint_bytes));
+        let on_progress = |share: f64| {
+            let bytes = share * self.options.file_bytes as f64;
+            self.flush_progress_bytes.store(bytes as u64, Relaxed);
+        };
+        let written = self.write(&batch, checkpoint_bytes, &on_progress);
         let values = batch.into_iter().map(|(value, _)| Arc::downgrade(&value));
         match &written {
             Ok(bytes) => {
@@ -172,14 +183,20 @@ impl ValueFiles {
     /// It may use the reserve only if it knows the size of the next checkpoint.
     pub(super) fn write(
         &self,
-        content: &Content,
         batch: &Batch,
         checkpoint_bytes: Option<u64>,
+        on_progress: &dyn Fn(f64),
     ) -> io::Result<u64> {
-        let attachment = match checkpoint_bytes {
-            Some(bytes) => self.attachments.add_using_reserve(&content.bytes, bytes)?,
-            None => self.attachments.add(&content.bytes)?,
-        };
+        let values =
+            batch.iter().filter_map(|(value, piece)| Some(value.value_in(piece.as_ref()?)));
+        let content = Content::of(&Vec::from_iter(values))?;
+        let mut how = AddOptions::default();
+        (how.state_bytes, how.on_progress) = (checkpoint_bytes, Some(on_progress));
+        how.is_urgent = self.pending_bytes() > self.options.file_bytes * 3 / 2;
+        let added = self.attachments.add_parts(&content.parts(), how);
+        // The progress must not count in addition to the values that now cease to be pending.
+        on_progress(0.0);
+        let attachment = added?;
         let mut file = Arc::new(ValueFile::new(attachment, content.header_bytes));
         self.update_files(|files| {
             // Equal content is the same attachment, whose live bytes must be counted in one place.
@@ -197,11 +214,6 @@ impl ValueFiles {
             values.iter().for_each(|(value, _)| value.move_to(place.clone()));
         }
         file.live_bytes.fetch_sub(1, Relaxed);
-        Ok(content.bytes.len() as u64)
+        Ok(file.attachment().bytes())
     }
-}
-
-pub(super) fn encode(batch: &Batch) -> io::Result<Content> {
-    let values = batch.iter().filter_map(|(value, piece)| Some(value.value_in(piece.as_ref()?)));
-    Content::of(&Vec::from_iter(values))
 }

@@ -15,7 +15,7 @@ use std::thread::{self, JoinHandle};
 
 use super::catalog::{Catalog, Entry, Name};
 use super::checkpoint::RestoredFiles;
-use super::flush::{Batch, encode};
+use super::flush::Batch;
 use super::value::StoredValue;
 use super::{ValueFiles, locked};
 
@@ -190,5 +190,5 @@ impl ValueImport {
 }
 
 fn write(values: &ValueFiles, batch: &Batch) -> io::Result<()> {
-    values.write(&encode(batch)?, batch, None).map(drop)
+    values.write(batch, None, &|_| {}).map(drop)
 }

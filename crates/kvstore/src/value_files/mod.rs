@@ -85,6 +85,8 @@ pub struct ValueFiles {
     unreadable: Mutex<BTreeMap<Box<[u8]>, Weak<StoredValue>>>,
     /// Commands wait for a flush while more than this is pending.
     pending_bytes_max: AtomicU64,
+    /// The part of `file_bytes` that the current flush has done.
+    flush_progress_bytes: AtomicU64,
     counters: Counters,
 }
 
@@ -162,6 +164,7 @@ impl ValueFiles {
             writing: RwLock::default(),
             unreadable: Mutex::default(),
             pending_bytes_max: AtomicU64::default(),
+            flush_progress_bytes: AtomicU64::default(),
             counters: Counters::default(),
         };
         files.renew_pending_limit();

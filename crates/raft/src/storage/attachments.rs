@@ -9,15 +9,19 @@
 //!
 //! An attachment is removed when no snapshot file lists it and no [`Attachment`] refers to it.
 
+mod adding;
+mod parts;
+
 use std::any::Any;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, Read, Write};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
-use wal::disk::{is_exhaustion, is_no_space, read_exact_at, uninterrupted, write_all_at};
+use wal::disk::{is_exhaustion, read_exact_at, uninterrupted};
 use wal::{Disk, File};
 
+pub use self::adding::AddOptions;
 use super::reserved_space::{ReservedSpace, file_bytes_max};
 use super::snapshot_file::{StopFlag, to_size};
 use super::snapshot_store::SnapshotOptions;
@@ -84,10 +88,10 @@ struct Handle {
 }
 
 impl AttachmentId {
-    fn of(content: &[u8]) -> AttachmentId {
+    fn of(content: &blake3::Hasher) -> AttachmentId {
         let mut hash = [0; 16];
-        blake3::Hasher::new().update(content).finalize_xof().fill(&mut hash);
-        AttachmentId { hash, bytes: content.len() as u64 }
+        content.finalize_xof().fill(&mut hash);
+        AttachmentId { hash, bytes: content.count() }
     }
 
     pub(super) fn name(self, extension: &str) -> String {
@@ -167,33 +171,6 @@ impl Attachments {
         available.saturating_sub(file_bytes_max(options, state_bytes))
     }
 
-    /// Like [`add`](Self::add). On a full disk it uses the space that is reserved for the next
-    /// snapshot, but leaves enough for a state of `state_bytes`. The state machine must count the
-    /// difference in [`state_bytes_max`](crate::StateMachine::state_bytes_max).
-    ///
-    /// # Errors
-    /// As for `add`.
-    pub fn add_using_reserve(&self, content: &[u8], state_bytes: u64) -> io::Result<Attachment> {
-        if self.spare_bytes(state_bytes) < content.len() as u64 {
-            return Err(io::ErrorKind::StorageFull.into());
-        }
-        match self.add(content) {
-            Err(error) if is_no_space(&error) => {}
-            added => return added,
-        }
-        let Writing { options, reserved, .. } = self.0.writing()?;
-        // The lock keeps the released space from being reserved again.
-        let turn = reserved.lock();
-        let spare = reserved.bytes().saturating_sub(file_bytes_max(options, state_bytes));
-        let bytes = content.len() as u64;
-        if spare == 0 || self.free_bytes().saturating_add(spare) < bytes {
-            return Err(io::ErrorKind::StorageFull.into());
-        }
-        // The file system needs some space for the file itself.
-        reserved.shrink(&turn, self.0.disk.as_ref(), spare.min(bytes + bytes / 8))?;
-        self.add(content)
-    }
-
     /// Has the next snapshot begin a purge.
     pub fn request_purge(&self) {
         self.0.is_purge_requested.store(true, Relaxed);
@@ -229,40 +206,6 @@ impl Attachments {
     pub(crate) fn has_intact_stale(&self) -> bool {
         let is_awaited = |it: Attachment| it.is_stale() && !it.is_damaged();
         self.0.lock().values().filter_map(Weak::upgrade).map(Attachment).any(is_awaited)
-    }
-
-    /// Writes an attachment. It is durable, and was read back from the medium, when this returns.
-    ///
-    /// # Errors
-    /// The disk is full or has failed, or the server is stopping.
-    pub fn add(&self, content: &[u8]) -> io::Result<Attachment> {
-        let (disk, id) = (&self.0.disk, AttachmentId::of(content));
-        let Writing { options, stop, .. } = self.0.writing()?;
-        // An attempt that cannot succeed would take the space that the log needs meanwhile.
-        if disk.room()? < id.bytes {
-            return Err(io::ErrorKind::StorageFull.into());
-        }
-        let temporary = self.0.temporary_name();
-        let write = || {
-            let (file, mut offset) = (disk.create(&temporary)?, 0);
-            // A sync of the log may have to wait for one piece.
-            for piece in content.chunks(to_size(options.piece_bytes_max).max(1)) {
-                stop.check()?;
-                write_all_at(file.as_ref(), piece, offset)?;
-                uninterrupted(|| file.sync_data())?;
-                offset += piece.len() as u64;
-            }
-            // A comparison is several times as fast as a second hash.
-            let (mut unread, mut is_equal) = (content, true);
-            self.0.read_from_medium(&temporary, |piece| match unread.strip_prefix(piece) {
-                Some(rest) => unread = rest,
-                None => is_equal = false,
-            })?;
-            self.0.require_match(&temporary, is_equal && unread.is_empty())?;
-            self.give_name(&temporary, id)
-        };
-        // If this removal fails too, the next start removes the file.
-        write().inspect_err(|_| drop(disk.remove(&temporary)))
     }
 
     /// Verifies a synced file, and gives it the name of its content. It replaces a damaged copy.
@@ -432,10 +375,9 @@ impl Directory {
 
     /// Checks that a file has this content.
     fn verify(&self, name: &str, id: AttachmentId) -> io::Result<()> {
-        let (mut hasher, mut hash) = (blake3::Hasher::new(), [0; 16]);
+        let mut hasher = blake3::Hasher::new();
         self.read_from_medium(name, |piece| _ = hasher.update(piece))?;
-        hasher.finalize_xof().fill(&mut hash);
-        self.require_match(name, AttachmentId { hash, bytes: hasher.count() } == id)
+        self.require_match(name, AttachmentId::of(&hasher) == id)
     }
 
     /// Reads a whole file in pieces, from the medium and not from the page cache.

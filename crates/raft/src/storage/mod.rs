@@ -57,7 +57,7 @@ pub use crate::compat::Home;
 #[doc(hidden)]
 pub use crate::compat::storage::*;
 #[doc(hidden)]
-pub use attachments::{Attachment, AttachmentId, AttachmentSettings, Attachments};
+pub use attachments::{AddOptions, Attachment, AttachmentId, AttachmentSettings, Attachments};
 pub use damaged::ReadBack;
 pub use data_dir::{DataDir, DataDirError, check_data_loss_marker};
 pub use data_loss_marker::{

@@ -53,6 +53,16 @@ impl<R> Admission<R> {
         Admission { queue, count: 0, calls: 0, window, backlog: Backlog::default() }
     }
 
+    /// When the writes that wait for the value files may have room.
+    pub(in crate::service) fn recheck_at(&self) -> Option<Duration> {
+        self.backlog.recheck_at
+    }
+
+    /// Forgets a recheck that is due, because every turn checks for room.
+    pub(in crate::service) fn end_recheck(&mut self, now: Duration) {
+        self.backlog.recheck_at.take_if(|at| *at <= now);
+    }
+
     /// The size of the queued writes.
     #[inline]
     pub(in crate::service) fn bytes(&self) -> u64 {

@@ -74,7 +74,7 @@ fn checkpoint(files: &ValueFiles, values: &[Arc<StoredValue>]) -> Vec<Attachment
 #[test]
 fn the_format_of_a_file_does_not_change() {
     let content = Content::of(&[b"ana", b"4"]).unwrap();
-    assert_eq!(content.bytes, b"KVCTLVAL\x01\0\0\0\0\0\0\0ana4");
+    assert_eq!(content.parts().concat(), b"KVCTLVAL\x01\0\0\0\0\0\0\0ana4");
     assert_eq!((content.header_bytes, content.places), (16, vec![(16, 3), (19, 1)]));
 }
 
