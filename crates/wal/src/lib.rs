@@ -121,6 +121,8 @@ mod options;
 mod platform;
 mod preallocate;
 mod published;
+#[cfg(target_os = "linux")]
+mod read_ahead;
 mod read_only;
 mod reader;
 mod real_disk;

@@ -17,20 +17,19 @@ pub(crate) fn drop_cache(_: &fs::File, _: Option<NonZeroU64>) -> io::Result<()> 
     Ok(())
 }
 
-/// Starts to read a part of a file into the page cache.
 #[cfg(target_os = "linux")]
-pub(crate) fn read_ahead(parent: &fs::File, name: &str, offset: u64, bytes: u64) -> io::Result<()> {
-    use rustix::fs::{Advice, Mode, OFlags, fadvise, openat};
+pub(crate) use crate::read_ahead::ReadAhead;
 
-    let Some(bytes) = std::num::NonZero::new(bytes) else { return Ok(()) };
-    let file = openat(parent, name, OFlags::RDONLY | OFlags::CLOEXEC, Mode::empty())?;
-    Ok(fadvise(file, offset, Some(bytes), Advice::WillNeed)?)
-}
-
-/// Each read then waits for the disk on its own.
+/// Each read waits for the disk on its own.
 #[cfg(not(target_os = "linux"))]
-pub(crate) fn read_ahead(_: &fs::File, _: &str, _: u64, _: u64) -> io::Result<()> {
-    Ok(())
+#[derive(Debug, Default)]
+pub(crate) struct ReadAhead;
+
+#[cfg(not(target_os = "linux"))]
+impl ReadAhead {
+    pub(crate) fn announce(&self, _: &fs::File, _: &str, _: (u64, u64)) -> io::Result<()> {
+        Ok(())
+    }
 }
 
 /// Opens a file again with `O_DIRECT`, if its file system reports that it writes single sectors.

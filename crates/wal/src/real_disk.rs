@@ -33,6 +33,7 @@ pub struct RealDisk {
     path: PathBuf,
     /// Kept open, because only an fsync of the directory makes names durable.
     directory: fs::File,
+    read_ahead: platform::ReadAhead,
 }
 
 impl RealDisk {
@@ -41,7 +42,7 @@ impl RealDisk {
         let path = path.as_ref().to_path_buf();
         create_directories(&path)?;
         let directory = fs::File::open(&path)?;
-        Ok(Arc::new(RealDisk { path, directory }))
+        Ok(Arc::new(RealDisk { path, directory, read_ahead: Default::default() }))
     }
 }
 
@@ -188,7 +189,7 @@ impl Disk for RealDisk {
 
     fn read_ahead(&self, name: &str, offset: u64, bytes: u64) {
         // The read itself reports any error.
-        let _ = platform::read_ahead(&self.directory, name, offset, bytes);
+        let _ = self.read_ahead.announce(&self.directory, name, (offset, bytes));
     }
 
     fn sync(&self) -> io::Result<()> {
