@@ -100,9 +100,9 @@ func (c *capacity) section() *section {
 			Keys per transaction of the fill: %d.
 			During each later step except the restart, the leader gets
 			%d writes and as many reads of %s hot keys per second, and a watcher with prev_kv
-			verifies every change. A ratio is a p99 latency divided by its idle value. The list
-			verifies every value, and starts with the servers' files evicted from the page cache.
-			The backup has the current keys, and is discarded. The compaction removes all history.
+			verifies every change. A ratio is a p99 latency divided by its idle value. The list and
+			the backup start with the servers' files evicted from the page cache. The list verifies
+			every value. The backup has the current keys, and is discarded. The compaction removes all history.
 			Memory and disk space are those of the largest server; the state is the data directory
 			without the Raft log.`, *capacityServers, thousands(c.keys), c.data.title,
 			c.historyBytes/1e9, c.data.batch, capacityRate, thousands(hotKeys)),

@@ -61,6 +61,9 @@ func (l load) usesGo(s *servers) bool { return l.client == goClientToAll || s.Na
 func (l load) run(s *servers, leader int) (result report, err error) {
 	var command []string
 	switch {
+	case s.Name == baseline && l.rate > 0:
+		// The baseline's own client has only closed loops.
+		command = drive(s.baselineAddress, "run")
 	case s.Name == baseline:
 		command = []string{s.binary, "ask", "--endpoint", s.baselineAddress}
 	case l.usesGo(s):
@@ -91,7 +94,10 @@ func (l load) run(s *servers, leader int) (result report, err error) {
 }
 
 func (s *servers) drive(leader int, task string) []string {
-	endpoint := s.cluster.NativeEndpoints()[leader]
+	return drive(s.cluster.NativeEndpoints()[leader], task)
+}
+
+func drive(endpoint, task string) []string {
 	return []string{sibling("drive"), "--system=kvctl", "--to=first", "--endpoints", endpoint, task}
 }
 

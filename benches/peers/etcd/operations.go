@@ -83,10 +83,8 @@ func (c *capacity) measureList(s *servers) (figures, error) {
 		return nil, err
 	}
 	defer conn.Close()
-	for i := range s.cluster.Size() {
-		if err := evict(s.cluster.DataDir(i)); err != nil {
-			return nil, err
-		}
+	if err := s.evictAll(); err != nil {
+		return nil, err
 	}
 	valueBytes := 0
 	measured, err := c.during(s, func() (err error) {
@@ -98,6 +96,13 @@ func (c *capacity) measureList(s *servers) (figures, error) {
 	})
 	measured["verified_gb"] = float64(valueBytes) / 1e9
 	return measured, err
+}
+
+func (s *servers) evictAll() (err error) {
+	for i := range s.cluster.Size() {
+		err = errors.Join(err, evict(s.cluster.DataDir(i)))
+	}
+	return err
 }
 
 // byteCounter discards what is written to it.
@@ -125,6 +130,9 @@ func (c *capacity) measureUsage(s *servers) (figures, error) {
 }
 
 func (c *capacity) measureBackup(s *servers) (figures, error) {
+	if err := s.evictAll(); err != nil {
+		return nil, err
+	}
 	var size byteCounter
 	measured, err := c.during(s, func() error { return s.command(&size, "snapshot", "save", "-") })
 	measured["backup_gb"] = float64(size) / 1e9

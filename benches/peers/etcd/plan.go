@@ -137,6 +137,10 @@ func ownClients(z sizes) *section {
 	}
 	single := loadRow("own.put.1", "put, 1 caller", small("put", 1))
 	single.withBaseline = true
+	atLowRate := z.closed("put", 64, 4<<10)
+	atLowRate.rate, atLowRate.seconds = 1000, 3*z.Seconds
+	paced := loadRow("own.put.paced", "put of 4 KiB at 1,000/s", atLowRate)
+	paced.withBaseline = true
 	large := func(kibibytes int) *row {
 		l := z.closed("put", 64, kibibytes<<10)
 		l.seconds *= 3
@@ -157,7 +161,7 @@ func ownClients(z sizes) *section {
 				single, shared("put", 64), separate("put", 64), separate("put", 256),
 				shared("put", 256),
 			}},
-			{rows: []*row{large(4)}}, {rows: []*row{large(64)}},
+			{rows: []*row{paced, large(4)}}, {rows: []*row{large(64)}},
 		},
 	}
 }

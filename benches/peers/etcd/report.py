@@ -174,13 +174,21 @@ def capacity_table(results: Results, rows: Sequence[str]) -> str:
 
 def baseline_table(results: Results, rows: Sequence[str]) -> str:
     systems = [system for system in results.systems(rows, "ops_per_s") if system != "etcd"]
+    figures = {"ops_per_s": "ops/s", "server_cpu_us": "server CPU, µs"}
+
+    def cells(row: str, figure: str) -> list[str]:
+        baseline = results.median(row, "baseline", figure)
+        ratios = (divide(results.median(row, s, figure), baseline) for s in systems)
+        return [number(it) for it in (baseline, *ratios)]
+
     lines = [
-        [results.rows[row]["title"], number(baseline)]
-        + [number(divide(results.median(row, s, "ops_per_s"), baseline)) for s in systems]
+        [results.rows[row]["title"], *(cell for figure in figures for cell in cells(row, figure))]
         for row in rows
-        if (baseline := results.median(row, "baseline", "ops_per_s"))
+        if results.median(row, "baseline", "ops_per_s")
     ]
-    return table(["work", "baseline ops/s", *(f"{s} / baseline" for s in systems)], lines)
+    ratios = [f"{s} / baseline" for s in systems]
+    heads = (head for unit in figures.values() for head in (f"baseline {unit}", *ratios))
+    return table(["work", *heads], lines)
 
 
 def remarks(results: Results, rows: Sequence[str]) -> Iterator[str]:
