@@ -16,10 +16,13 @@ use crate::http_cluster::PROGRAM as KVCTL;
 use writer::while_writing;
 
 /// Sections whose steps cannot be run as they are written, and the suites that cover them.
-const COVERED_ELSEWHERE: [(&str, &str); 10] = [
+const COVERED_ELSEWHERE: [(&str, &str); 13] = [
     ("Back up continuously", "tests/servers/backup/archive.rs"),
     ("Back up a stopped server", "tests/system/takeover/way_back.rs"),
     ("Extract a moment", "tests/servers/backup/archive.rs"),
+    ("Back up to an object store", "tests/interop/suites/backup-clouds"),
+    ("Find a mistake", "tests/servers/backup/history.rs"),
+    ("Restore a Kubernetes namespace", "tests/interop/suites/kubernetes-backup"),
     ("Undo a mistake", "tests/servers/backup/revert.rs"),
     ("Change a member's address", "tests/servers/moved.rs"),
     ("Data mismatch", "tests/servers/mismatch.rs"),
