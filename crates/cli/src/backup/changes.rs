@@ -15,10 +15,9 @@ use super::archive::Archive;
 use super::catalog::{Catalog, Range};
 use super::error::ArchiveError;
 use super::layout::{Base, Segment};
-use super::replay::{classify, entries_after, load};
+use super::replay::{classify, entries_after, load, no_base_yet};
 use crate::args::{ReadArchiveArgs, StorageArgs};
 use crate::destination::Destination;
-use crate::exit::Exit;
 use crate::failure::Failure;
 use crate::key_filter::KeyFilter;
 use crate::local_time::{describe, local};
@@ -67,10 +66,11 @@ pub(crate) fn read_changes(
 ) -> Result<Coverage, Failure> {
     let archive = Archive::open(source, identities, console)?;
     let catalog = Catalog::require(&archive)?;
-    Reader::new(&archive, &catalog, query, visit).read()
+    let (untimed, problems) = (Vec::new(), catalog.problems.clone());
+    Reader { archive: &archive, catalog: &catalog, query, visit, untimed, problems }.read()
 }
 
-pub(super) struct Reader<'a> {
+struct Reader<'a> {
     archive: &'a Arc<Archive>,
     catalog: &'a Catalog,
     query: &'a ChangeQuery,
@@ -80,23 +80,12 @@ pub(super) struct Reader<'a> {
     problems: Vec<ArchiveError>,
 }
 
-impl<'a> Reader<'a> {
-    pub(super) fn new(
-        archive: &'a Arc<Archive>,
-        catalog: &'a Catalog,
-        query: &'a ChangeQuery,
-        visit: Visit<'a>,
-    ) -> Reader<'a> {
-        let problems = catalog.problems.clone();
-        Reader { archive, catalog, query, visit, untimed: Vec::new(), problems }
-    }
-
-    pub(super) fn read(mut self) -> Result<Coverage, Failure> {
+impl Reader<'_> {
+    fn read(mut self) -> Result<Coverage, Failure> {
         let (query, console) = (self.query, &self.archive.console);
         let ranges = self.catalog.ranges(self.archive, |_| true)?;
         let (Some(oldest), Some(newest)) = (ranges.first(), ranges.last()) else {
-            return Err(Failure::new(Exit::Refused, "the archive has no complete base yet")
-                .hint("wait until `kvctl backup run` has written one"));
+            return Err(no_base_yet());
         };
         if !query.starts_after(oldest.first) {
             console.note(&format!("the archive starts at {}", describe(oldest.first)));

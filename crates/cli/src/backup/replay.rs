@@ -125,6 +125,11 @@ pub(super) fn with_right_key(failure: Failure, last: Moment) -> Failure {
         .field("last_restorable_revision", last.revision.0)
 }
 
+pub(super) fn no_base_yet() -> Failure {
+    Failure::new(Exit::Refused, "the archive has no complete base yet")
+        .hint("wait until `kvctl backup run` has written one")
+}
+
 fn with_last_restorable(archive: &Archive, failure: Failure, last: Option<Moment>) -> Failure {
     let Some(last) = last else {
         return failure
@@ -190,10 +195,7 @@ fn select_range<'a>(
         (None, None) if after.is_some() => {
             Failure::new(Exit::Compacted, format!("{wanted} is before the start of the archive"))
         }
-        (None, None) => {
-            return Err(Failure::new(Exit::Refused, "the archive has no complete base yet")
-                .hint("wait until `kvctl backup run` has written one"));
-        }
+        (None, None) => return Err(no_base_yet()),
     };
     let next = after.map(|it| format!("the next restorable state is {}", describe(it.first)));
     let failure = next.into_iter().fold(failure, Failure::detail);

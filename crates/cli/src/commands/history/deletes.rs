@@ -34,11 +34,7 @@ impl Deletes {
     }
 
     /// Adds a key to the open series, or begins one.
-    pub(super) fn add<'a>(
-        open: &'a mut Option<Deletes>,
-        moment: Moment,
-        key: &Bytes,
-    ) -> &'a Deletes {
+    pub(super) fn add(open: &mut Option<Deletes>, moment: Moment, key: &Bytes) {
         let begun = || Deletes {
             first: moment,
             last: moment,
@@ -51,6 +47,5 @@ impl Deletes {
         deletes.prefix.truncate(shared);
         (deletes.last, deletes.keys) = (moment, deletes.keys + 1);
         deletes.is_bulk |= deletes.first == moment && deletes.is_large();
-        deletes
     }
 }

@@ -85,9 +85,9 @@ impl MistakeFinder {
         if self.open.as_ref().is_some_and(|it| it.ends_before(*moment, deleted.clone().count())) {
             self.close();
         }
-        deleted.for_each(|(entry, _)| _ = Deletes::add(&mut self.open, *moment, &entry.key));
+        deleted.for_each(|(entry, _)| Deletes::add(&mut self.open, *moment, &entry.key));
         let mut keys = None;
-        counted.for_each(|(entry, _)| _ = Deletes::add(&mut keys, *moment, &entry.key));
+        counted.for_each(|(entry, _)| Deletes::add(&mut keys, *moment, &entry.key));
         self.last = keys.or(self.last.take());
     }
 

@@ -51,23 +51,26 @@ impl Proxy {
     /// Fails if the URL is invalid, and the endpoint needs it.
     fn new(url: &str, exceptions: &str, endpoint: &Uri) -> Option<Proxy> {
         let exceptions = exceptions.split([',', ' ']).filter(|it| !it.is_empty());
-        let mut proxy = Proxy {
-            url: "valid.example".to_owned(),
+        let proxy = Proxy {
+            url: url.replacen("socks://", "socks5h://", 1),
             exceptions: exceptions.map(str::to_ascii_lowercase).collect(),
             endpoint: endpoint.clone(),
         };
-        let is_needed = proxy.select(endpoint).is_some();
-        proxy.url = url.replacen("socks://", "socks5h://", 1);
-        (proxy.select(endpoint).is_some() == is_needed).then_some(proxy)
+        (proxy.is_exception(endpoint) || proxy.select(endpoint).is_some()).then_some(proxy)
     }
 
     pub(super) fn select(&self, uri: &Uri) -> Option<Intercept> {
         // A proxy would see the token for a metadata service, and reach that of its own machine.
         let is_metadata_service =
             uri.scheme_str() == Some("http") && uri.authority() != self.endpoint.authority();
-        if self.url.is_empty() || is_metadata_service {
+        if self.url.is_empty() || is_metadata_service || self.is_exception(uri) {
             return None;
         }
+        Matcher::builder().all(&self.url).build().intercept(uri)
+    }
+
+    /// Whether `NO_PROXY` lists the host.
+    fn is_exception(&self, uri: &Uri) -> bool {
         // `Matcher` compares domains, addresses and networks, but knows no ports or wildcards.
         let (host, port) = (host_of(uri).to_ascii_lowercase(), format!(":{}", port_of(uri)));
         let entries = Vec::from_iter(self.exceptions.iter().map(|entry| {
@@ -78,10 +81,9 @@ impl Proxy {
             entry.strip_prefix('*').is_some_and(|suffix| host.ends_with(suffix))
                 || entry.strip_suffix('*').is_some_and(|prefix| host.starts_with(prefix))
         };
-        if entries.iter().any(is_wildcard_match) {
-            return None;
-        }
-        Matcher::builder().all(&self.url).no(entries.join(",")).build().intercept(uri)
+        // It reveals a match only by not returning its proxy, for which any valid URL serves.
+        let matcher = Matcher::builder().all("proxy.invalid").no(entries.join(",")).build();
+        entries.iter().any(is_wildcard_match) || matcher.intercept(uri).is_none()
     }
 }
 
