@@ -400,7 +400,7 @@ impl Node {
         let snapshot = self.take_snapshot_point();
         let install = self.take_install();
         let apply = self.take_apply();
-        self.log.evict(self.config.window_bytes_max, self.durability.durable());
+        self.evict_entries();
         self.assert_invariants();
         Actions {
             append,

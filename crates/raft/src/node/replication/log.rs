@@ -247,7 +247,7 @@ impl Log {
     }
 
     /// Forgets the oldest batches in memory while all count for more than `bytes_max`, but none
-    /// that ends above `limit`: it is not durable yet, so nobody else could give it back.
+    /// that ends above `limit`. The entries up to `limit` must be durable.
     pub(in crate::node) fn evict(&mut self, bytes_max: u64, limit: Index) {
         let may_go = |batch: &mut Entries| batch.last().is_none_or(|last| last.index <= limit);
         while self.window_bytes > bytes_max

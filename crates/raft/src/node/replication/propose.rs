@@ -4,7 +4,7 @@
 use std::ops::Range;
 
 use crate::node::membership::ChangeError;
-use crate::node::replication::Entries;
+use crate::node::replication::{Entries, Progress};
 use crate::node::role::Role;
 use crate::node::types::{Entry, EntryKind, Index, NodeId, Payload};
 use crate::node::{FetchPurpose, Node};
@@ -153,6 +153,18 @@ impl Node {
         assert!(index == self.applying, "all that was handed out is applied, to {}", self.applying);
         self.applied = index;
         self.assert_invariants();
+    }
+
+    /// Frees the memory of old entries. The whole window is used only while a follower or the state
+    /// machine lags. A small part stays, for the followers of a server that has just been elected.
+    pub(in crate::node) fn evict_entries(&mut self) {
+        let (bytes_max, durable) = (self.config.window_bytes_max, self.durability.durable());
+        self.log.evict(bytes_max, durable);
+        let mut unneeded = durable.min(self.applying);
+        if let Role::Leader(leader) = &self.role {
+            unneeded = leader.progress.values().map(Progress::matched).fold(unneeded, Index::min);
+        }
+        self.log.evict(bytes_max / 16, unneeded);
     }
 
     /// Committed and durable entries for the state machine, one portion at a time. Nothing behind a
