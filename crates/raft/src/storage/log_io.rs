@@ -102,6 +102,8 @@ struct SlotState {
     done: Option<TimedFlush>,
     /// The thread has ended; nothing more will be done.
     has_thread_exited: bool,
+    /// The owner waits for `filled`. A notification costs a system call even if it does not.
+    is_awaited: bool,
 }
 
 impl Slot {
@@ -182,6 +184,7 @@ impl Flusher {
         {
             let mut state = done.lock();
             while state.done.is_none() && !state.has_thread_exited {
+                state.is_awaited = true;
                 state = done.filled.wait(state).unwrap_or_else(PoisonError::into_inner);
             }
         }
@@ -216,8 +219,12 @@ fn start_thread(waker: Waker) -> Option<Backend> {
         // It ends when the log is closed.
         for flush in taken {
             let result = run_timed(flush);
-            slot.lock().done = Some(result);
-            slot.filled.notify_all();
+            let mut state = slot.lock();
+            state.done = Some(result);
+            if std::mem::take(&mut state.is_awaited) {
+                slot.filled.notify_all();
+            }
+            drop(state);
             (waker.wake)();
         }
     });
