@@ -21,6 +21,10 @@ use rustix::io::{Errno, ReadWriteFlags, preadv2};
 /// The first load of a file needs this many misses, and each further one this many times more.
 const MISSES_PER_LOAD: u32 = 16;
 
+/// After this many hits in a row, only one in so many reads of a file is announced to the kernel.
+/// An announcement takes more system calls than the read.
+const HITS_UNTIL_SAMPLING: u32 = 16;
+
 /// Misses and loads are forgotten after this time.
 const MEMORY: Duration = Duration::from_mins(10);
 
@@ -46,6 +50,8 @@ struct Misses {
     count: u32,
     loads: u32,
     is_queued: bool,
+    /// The reads since the last miss.
+    hits: u32,
 }
 
 fn open(directory: &fs::File, name: &str) -> io::Result<fs::File> {
@@ -65,11 +71,14 @@ impl ReadAhead {
         (offset, bytes): (u64, u64),
     ) -> io::Result<()> {
         let Some(bytes) = NonZero::new(bytes) else { return Ok(()) };
+        if lock(&self.0).skips(name, Instant::now()) {
+            return Ok(());
+        }
         let file = open(directory, name)?;
         fadvise(&file, offset, Some(bytes), Advice::WillNeed)?;
         let probe =
             preadv2(&file, &mut [IoSliceMut::new(&mut [0])], offset, ReadWriteFlags::NOWAIT);
-        if probe == Err(Errno::AGAIN) && lock(&self.0).on_miss(name, Instant::now()) {
+        if probe == Err(Errno::AGAIN) && lock(&self.0).on_miss(name) {
             self.spawn(directory).inspect_err(|_| *lock(&self.0) = State::default())?;
         }
         Ok(())
@@ -90,17 +99,25 @@ impl ReadAhead {
 }
 
 impl State {
-    /// Returns whether the thread must be started.
-    fn on_miss(&mut self, name: &str, now: Instant) -> bool {
+    /// Counts a read, and returns whether the page cache probably has it.
+    fn skips(&mut self, name: &str, now: Instant) -> bool {
         if self.queue.is_empty() && self.since.is_none_or(|since| now >= since + MEMORY) {
             (self.files, self.since) = (BTreeMap::new(), Some(now));
         }
         let misses = self.files.entry(name.to_owned()).or_default();
+        misses.hits = misses.hits.wrapping_add(1);
+        misses.hits > HITS_UNTIL_SAMPLING && !misses.hits.is_multiple_of(HITS_UNTIL_SAMPLING)
+    }
+
+    /// Returns whether the thread must be started.
+    fn on_miss(&mut self, name: &str) -> bool {
+        let misses = self.files.entry(name.to_owned()).or_default();
+        misses.hits = 0;
         misses.count += u32::from(!misses.is_queued);
         if misses.count < MISSES_PER_LOAD.saturating_pow(misses.loads + 1) {
             return false;
         }
-        *misses = Misses { count: 0, loads: misses.loads + 1, is_queued: true };
+        *misses = Misses { count: 0, loads: misses.loads + 1, is_queued: true, hits: 0 };
         self.queue.push_back(name.to_owned());
         self.queue.len() == 1
     }
@@ -132,8 +149,9 @@ mod tests {
 
     /// Counts the misses that it takes to load a file.
     fn misses_until_load(state: &mut State, now: Instant) -> usize {
-        let count = (1..10_000).find(|_| state.on_miss("file", now)).unwrap();
-        assert!((0..1000).all(|_| !state.on_miss("file", now)));
+        assert!(!state.skips("file", now));
+        let count = (1..10_000).find(|_| state.on_miss("file")).unwrap();
+        assert!((0..1000).all(|_| !state.on_miss("file")));
         assert_eq!(state.on_loaded(), None);
         count
     }
@@ -146,10 +164,18 @@ mod tests {
     }
 
     #[test]
-    fn one_thread_loads_the_files_in_turn() {
+    fn few_reads_of_a_cached_file_are_announced_until_one_misses() {
         let (mut state, now) = (State::default(), Instant::now());
+        assert_eq!((0..160).filter(|_| !state.skips("file", now)).count(), 16 + 9);
+        state.on_miss("file");
+        assert!((0..16).all(|_| !state.skips("file", now)));
+    }
+
+    #[test]
+    fn one_thread_loads_the_files_in_turn() {
+        let mut state = State::default();
         let names = ["a", "b"].into_iter().cycle().take(2 * MISSES_PER_LOAD as usize);
-        assert_eq!(names.filter(|name| state.on_miss(name, now)).count(), 1);
+        assert_eq!(names.filter(|name| state.on_miss(name)).count(), 1);
         assert_eq!([state.on_loaded(), state.on_loaded()], [Some("b".to_owned()), None]);
     }
 }
