@@ -24,8 +24,12 @@ pub(super) async fn run() {
     mimalloc::option_set(mimalloc::sys::mi_option_purge_delay, OWN_DELAY_MS);
     loop {
         sleep(INTERVAL).await;
-        // Only the thread that has allocated from a page can give it up.
-        mimalloc::collect(false);
+        release_own_pages();
         let _ = spawn_blocking(|| mimalloc::collect(true)).await;
     }
+}
+
+/// Gives up the empty pages of this thread, which no other thread can do.
+pub(super) fn release_own_pages() {
+    mimalloc::collect(false);
 }

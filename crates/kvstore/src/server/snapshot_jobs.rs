@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 use raft::replica::{Job, JobDone};
 use tokio::sync::oneshot::channel;
 
+use super::free_memory;
 use super::state::SharedServer;
 use crate::service::Machine;
 
@@ -38,7 +39,9 @@ pub(super) fn run_all(server: &SharedServer) {
 async fn run_elsewhere(job: Job<Machine>) -> Option<(JobDone<Machine>, Duration)> {
     let run = |job: Job<Machine>| {
         let start = Instant::now();
-        (job.run(), start.elapsed())
+        let timed = (job.run(), start.elapsed());
+        free_memory::release_own_pages();
+        timed
     };
     if job.is_urgent() {
         // The job is sent afterwards, so that it is not lost if no thread can be started.
