@@ -107,7 +107,7 @@ impl ValueFiles {
     /// Drops the entries of dead values. Neither a flush nor an eviction may ever reach them.
     pub(crate) fn trim_queues(&self) {
         self.backlog().retain(|value| value.strong_count() > 0);
-        locked(&self.cached).retain(|value| value.strong_count() > 0);
+        locked(&self.cached).trim();
     }
 
     /// All pending values.
@@ -145,7 +145,7 @@ impl ValueFiles {
             self.flush_progress_bytes.store(bytes as u64, Relaxed);
         };
         let written = self.write(&batch, checkpoint_bytes, &on_progress);
-        let values = batch.into_iter().map(|(value, _)| Arc::downgrade(&value));
+        let values = batch.into_iter().map(|(value, _)| value);
         match &written {
             Ok(bytes) => {
                 self.counters.flushed_bytes.fetch_add(*bytes, Relaxed);
@@ -153,7 +153,7 @@ impl ValueFiles {
             }
             Err(_) => {
                 let mut backlog = locked(&self.backlog);
-                values.rev().for_each(|value| backlog.push_front(value));
+                values.rev().for_each(|value| backlog.push_front(Arc::downgrade(&value)));
             }
         }
         self.renew_pending_limit();
@@ -173,7 +173,7 @@ impl ValueFiles {
                     batch.push((value, Some(piece)));
                 }
                 // The collection has moved it just after its repair.
-                None => self.cache_all([next].into_iter()),
+                None => self.cache_all([value].into_iter()),
             }
         }
         batch

@@ -75,8 +75,7 @@ pub struct ValueFiles {
     backlog: Mutex<VecDeque<Weak<StoredValue>>>,
     /// Held during a background flush, so that a checkpoint does not repeat its values.
     flushing: Mutex<()>,
-    /// The cached values, in the order in which they are considered for eviction.
-    cached: Mutex<VecDeque<Weak<StoredValue>>>,
+    cached: Mutex<cache::Cache>,
     /// The files of the last checkpoint, and those that may have newer values.
     files: Mutex<Vec<Arc<ValueFile>>>,
     /// Held by every flush, so that a purge can wait for all of them.

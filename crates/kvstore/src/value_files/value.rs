@@ -245,16 +245,17 @@ impl StoredValue {
         })
     }
 
-    /// Drops the piece if a file has the value. Returns false if it was read since the last call,
-    /// and therefore stays.
-    pub(super) fn evict(&self) -> bool {
+    /// Whether it was read since the last call.
+    pub(super) fn take_was_read(&self) -> bool {
+        self.with_state(|state| std::mem::take(&mut state.was_read))
+    }
+
+    /// Drops the piece if a file has the value.
+    pub(super) fn evict(&self) {
         self.update(|state| {
-            let was_read = std::mem::take(&mut state.was_read);
-            if !was_read && state.place.is_some() {
-                state.piece = None;
-            }
-            !was_read
-        })
+            state.was_read = false;
+            state.piece.take_if(|_| state.place.is_some());
+        });
     }
 
     /// Each version that fails is listed, because other members may have only some of them.

@@ -179,7 +179,8 @@ fn the_cache_keeps_values_that_are_read_while_others_are_written_or_scanned() {
         assert!(cold.iter().all(|value| read(value).is_some()));
         assert!(files.usage().cached_bytes <= 1000);
     }
-    assert!(recent.iter().rev().take(5).all(|value| value.is_in_memory()));
+    let in_memory = recent.iter().rev().map(|value| value.is_in_memory());
+    assert!(in_memory.eq((0..recent.len()).map(|age| age < 2)), "they have a quarter of the cache");
     drop((cold, recent));
     assert_eq!(files.memory_bytes(), 0);
 }
