@@ -87,6 +87,7 @@ func (c *capacity) section() *section {
 	add("list", "cold list", c.measureList)
 	add("du", "kvctl du", c.measureUsage)
 	add("backup", "backup", c.measureBackup)
+	add("stream", "backup through etcd's API", c.measureEtcdBackup)
 	add("restart", "restart", c.measureRestart)
 	if *capacityServers >= 3 {
 		add("replace", "replacement of a follower", c.measureReplacement)
@@ -101,8 +102,10 @@ func (c *capacity) section() *section {
 			During each later step except the restart, the leader gets
 			%d writes and as many reads of %s hot keys per second, and a watcher with prev_kv
 			verifies every change. A ratio is a p99 latency divided by its idle value. The list and
-			the backup start with the servers' files evicted from the page cache. The list verifies
-			every value. The backup has the current keys, and is discarded. The compaction removes all history.
+			the backups start with the servers' files evicted from the page cache. The list verifies
+			every value. The backups are discarded. That of kvctl's command has the current keys, and
+			passes through a temporary file. That through etcd's API has the history too, and is only
+			streamed. The compaction removes all history.
 			Memory and disk space are those of the largest server; the state is the data directory
 			without the Raft log.`, *capacityServers, thousands(c.keys), c.data.title,
 			c.historyBytes/1e9, c.data.batch, capacityRate, thousands(hotKeys)),

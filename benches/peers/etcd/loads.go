@@ -193,6 +193,12 @@ func (l load) measure(s *servers) (measured figures, err error) {
 		l.connections = 1
 	}
 	if s.measured[l] == nil {
+		// After a start or a saturated load, a server syncs on another thread for five seconds.
+		if l.rate > 0 && l.watchers == 0 {
+			if _, _, err := l.sample(s); err != nil {
+				return nil, err
+			}
+		}
 		_, s.measured[l], err = l.sample(s)
 	}
 	return s.measured[l], err

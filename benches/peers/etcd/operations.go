@@ -139,6 +139,34 @@ func (c *capacity) measureBackup(s *servers) (figures, error) {
 	return measured, err
 }
 
+func (c *capacity) measureEtcdBackup(s *servers) (figures, error) {
+	conn, err := s.dialLeader()
+	if err != nil {
+		return nil, err
+	}
+	defer conn.Close()
+	if err := s.evictAll(); err != nil {
+		return nil, err
+	}
+	size := 0
+	measured, err := c.during(s, func() error {
+		ctx, cancel := context.WithTimeout(context.Background(), operationLimit)
+		defer cancel()
+		stream, err := pb.NewMaintenanceClient(conn).Snapshot(ctx, &pb.SnapshotRequest{})
+		for err == nil {
+			var part *pb.SnapshotResponse
+			part, err = stream.Recv()
+			size += len(part.GetBlob())
+		}
+		if errors.Is(err, io.EOF) {
+			return nil
+		}
+		return err
+	})
+	measured["backup_gb"] = float64(size) / 1e9
+	return measured, err
+}
+
 func (c *capacity) measureRestart(s *servers) (figures, error) {
 	if s.cluster.Size() == 1 {
 		c.term++ // The only server has to elect itself again.

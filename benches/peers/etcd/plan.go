@@ -206,7 +206,8 @@ func etcdAPI(z sizes) *section {
 			transaction on the mod revision that Kubernetes uses; other values have 100 bytes. With
 			TLS and auth, clients and peers use TLS, and the client logs in as a user that has a
 			role for the prefix. Without them, kvctl's history is filled first, and the closed loops
-			of writes run for %.3g s. The other loads run for %.3g s.`, 10*z.Seconds, 3*z.Seconds),
+			of writes run for %.3g s. The other loads run for %.3g s, and that at a fixed rate
+			has a warm-up of the same length.`, 10*z.Seconds, 3*z.Seconds),
 		groups: []group{
 			{setup: setup{prepare: z.fillHistory}, rows: rows("api.plain.", "", 10*z.Seconds)},
 			{setup: setup{secure: true}, rows: rows("api.tls.", ", TLS and auth", 3*z.Seconds)},
