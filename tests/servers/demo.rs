@@ -295,6 +295,56 @@ fn every_write_is_narrated_from_cause_to_effect() {
     }
 }
 
+/// The lines of the last command that narrate a read, without their times.
+fn read_steps(demo: &DemoAtTerminal) -> Vec<String> {
+    let step = |line: &String| {
+        let words = Vec::from_iter(line.split_whitespace().skip(1));
+        ["read", "confirmed", "served"].contains(words.get(1)?).then(|| words.join(" "))
+    };
+    demo.lines().iter().filter_map(step).collect()
+}
+
+#[test]
+fn a_read_is_served_only_after_a_majority_has_confirmed_the_leader() {
+    let mut demo = at_terminal();
+    for line in [".lead s1", ".clock stop", "set door open"] {
+        demo.enter(line);
+    }
+    assert_eq!(read_steps(&demo), [""; 0]);
+    demo.enter(".cut s3");
+    demo.enter(".on s1 get door");
+    let steps = read_steps(&demo);
+    assert_eq!(steps.len(), 4, "{steps:#?}");
+    assert!(steps[0].starts_with("s1 read at entry"), "{steps:#?}");
+    let alone = "s1 confirmed by 1 of 3 (s1); it needs 2";
+    assert_eq!(steps[1..3], [alone, "s1 confirmed by 2 of 3 (s1 s2)"]);
+    assert!(steps[3].starts_with("s1 served"), "{steps:#?}");
+
+    demo.enter(".cut s1 | s2 s3");
+    expect(&mut demo, ".on s1 get door", "This leader cannot reach a majority");
+    assert_eq!(read_steps(&demo)[1..], [alone]);
+    demo.enter(".clock start s2 s3");
+    demo.enter(".on leader set door locked");
+    expect(&mut demo, ".heal", "s1 abandoned   the read");
+}
+
+#[test]
+fn the_page_shows_the_last_state_of_a_killed_server() {
+    let mut demo = at_terminal();
+    let page = page_of(&demo);
+    let s3 = || {
+        let cluster = request(&page, "GET /v1/cluster", "", "").1;
+        serde_json::from_str::<serde_json::Value>(&cluster).unwrap()["members"][2].clone()
+    };
+    for line in [".freeze", ".lead s1", ".kill s1"] {
+        demo.enter(line);
+    }
+    assert_eq!(s3()["report"]["role"], "follower");
+    demo.enter(".elect s3");
+    demo.enter(".kill s3");
+    assert_eq!([&s3()["state"], &s3()["report"]["role"]], ["stopped", "leader"]);
+}
+
 #[test]
 fn a_crash_and_a_restart_are_explained_and_a_partition_gets_no_advice() {
     let mut demo = at_terminal();

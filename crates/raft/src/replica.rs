@@ -482,6 +482,12 @@ impl<M: StateMachine> Replica<M> {
         std::mem::take(&mut self.completions)
     }
 
+    /// The completions that were not taken yet.
+    #[doc(hidden)]
+    pub fn completions(&self) -> &[Completion<M::Reply>] {
+        &self.completions
+    }
+
     /// Takes what has happened, for people.
     pub fn take_events(&mut self) -> Vec<Event> {
         std::mem::take(&mut self.events)

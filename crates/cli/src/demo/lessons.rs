@@ -30,6 +30,10 @@ const EARLIER_TERM: &str = "A leader commits by counting copies only for an entr
     An older entry can be overwritten although a majority has it: a server whose log ends in a \
     later term can still win their votes.";
 
+const UNCONFIRMED_READ: &str = "This leader cannot reach a majority, so it does not respond. The \
+    others may have elected a new leader and committed newer writes, which its copy of the data \
+    would lack. A majority that still follows it is the only proof that this has not happened.";
+
 #[derive(Default)]
 pub(super) struct Lessons {
     given: BTreeSet<&'static str>,
@@ -45,6 +49,9 @@ impl Lessons {
             "leader-gone" if !faults.stopped_clocks.contains(id) => ("crash", CRASH.to_owned()),
             "recovered" => ("restart", RESTART.to_owned()),
             "uncommitted" => ("earlier term", EARLIER_TERM.to_owned()),
+            "confirmed" if !reaches_majority(id, event, faults)? => {
+                ("unconfirmed read", UNCONFIRMED_READ.to_owned())
+            }
             "vote" if reason == format!("already voted for {id}") => {
                 ("split vote", SPLIT_VOTE.to_owned())
             }
@@ -55,6 +62,11 @@ impl Lessons {
         };
         self.given.insert(name).then_some(lesson)
     }
+}
+
+fn reaches_majority(id: &str, event: &Value, faults: &Faults) -> Option<bool> {
+    let voters = event.get("voters")?.as_array()?;
+    Some(faults.reached_by(id, voters.iter().filter_map(Value::as_str)) > voters.len() / 2)
 }
 
 /// Returns the name and the text of an explanation.

@@ -11,6 +11,7 @@
 //! | `experiment.rs`, `cluster/` | the grammar of the experiments, and their execution |
 //! | `timeline.rs`, `lessons.rs` | the servers' events, and the explanations between them |
 //! | `printer.rs`, `console.rs` | the output of events and of commands |
+//! | `last_reports.rs`, `http.rs` | the servers' own reports, which outlast them |
 //! | `dot_commands.rs`, `page/` | the shell and the web page |
 
 mod cluster;
@@ -18,6 +19,8 @@ mod console;
 mod control;
 mod dot_commands;
 mod experiment;
+mod http;
+mod last_reports;
 mod layout;
 mod lessons;
 mod network;

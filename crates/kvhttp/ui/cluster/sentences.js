@@ -117,6 +117,23 @@ const REPLICATION = {
 };
 
 /** @type {Record<string, Writer>} */
+const READS = {
+  read: (it) => {
+    const step = it.leader ? `asks the leader ${it.leader} for its commit index`
+      : it.index === undefined ? `waits until an entry of term ${it.term} is committed`
+      : `checks that it still leads term ${it.term}`;
+    return ["read", `${it.server} received a read, and ${step}`];
+  },
+  confirmed: (it) => [
+    "read",
+    `The leadership of ${it.server} is confirmed by ${it.by.length} of ${it.voters.length} ` +
+    `(${it.by.toSorted().join(", ")})`,
+  ],
+  served: (it) => ["read", `${it.server} served the read from its data at entry ${index(it)}`],
+  abandoned: (it) => ["read", `${it.server} abandoned a read, because the leadership has changed`],
+};
+
+/** @type {Record<string, Writer>} */
 const OTHERS = {
   founded: (it) => ["members", `${it.server} bootstrapped a cluster of ${list(it.members)}`],
   members: (it) => {
@@ -136,7 +153,7 @@ const OTHERS = {
   explanation: (it) => ["why", it.text],
 };
 
-const WRITERS = new Map(Object.entries({ ...ELECTIONS, ...REPLICATION, ...OTHERS }));
+const WRITERS = new Map(Object.entries({ ...ELECTIONS, ...REPLICATION, ...READS, ...OTHERS }));
 
 /**
  * Returns undefined for an event that the timeline omits.

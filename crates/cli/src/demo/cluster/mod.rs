@@ -15,6 +15,7 @@ use tokio::time::timeout;
 use self::waits::WAIT_TIMEOUT;
 use super::control::{Control, ServerState};
 use super::experiment::{Action, Experiment, Switch, complete_sides};
+use super::last_reports::LastReports;
 use super::layout::{Layout, ServerLayout};
 use super::network::{Faults, Network, State};
 use super::servers::Server;
@@ -29,6 +30,7 @@ pub(super) struct DemoCluster {
     pub(super) network: Network,
     pub(super) timeline: Timeline,
     pub(super) context: CommandContext,
+    pub(super) last_reports: LastReports,
     /// Held during steps, so that those of the shell and of the page do not mix.
     stepping: Mutex<()>,
 }
@@ -37,8 +39,8 @@ impl DemoCluster {
     pub(super) fn new(layout: Layout, context: CommandContext) -> Result<DemoCluster, Failure> {
         let network = Network::new();
         let timeline = Timeline::new(network.faults.subscribe())?;
-        let (servers, stepping) = Default::default();
-        Ok(DemoCluster { servers, layout, network, timeline, context, stepping })
+        let (servers, last_reports, stepping) = Default::default();
+        Ok(DemoCluster { servers, layout, network, timeline, context, last_reports, stepping })
     }
 
     /// Starts all servers, and waits for their first leader.
@@ -160,6 +162,11 @@ impl DemoCluster {
 
     async fn act(&self, action: Action, target: &ServerLayout) -> Result<String, Failure> {
         let id = target.id.as_str();
+        // The page may not have asked since the previous experiment, and soon it no longer can.
+        let silences = matches!(action, Action::Kill | Action::Stop | Action::Pause);
+        if silences && self.faults().state(id) == State::Running {
+            self.last_reports.refresh(target).await;
+        }
         check_state(action, id, &self.faults())?;
         let done = match action {
             Action::Kill => "killed",

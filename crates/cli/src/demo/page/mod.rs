@@ -39,7 +39,6 @@ use tokio::sync::broadcast::error::RecvError;
 use tokio::task::spawn_local;
 use tokio::time::timeout;
 
-use self::reports::Reports;
 use super::cluster::DemoCluster;
 use super::experiment::Experiment;
 use super::layout::free_port;
@@ -84,7 +83,7 @@ impl Page {
     }
 
     pub(super) async fn serve(self, demo: Rc<DemoCluster>) {
-        let site = Rc::new(Site { demo, reports: Reports::default() });
+        let site = Rc::new(Site { demo });
         loop {
             let stream = accept(&self.listener).await;
             let site = Rc::clone(&site);
@@ -101,7 +100,6 @@ impl Page {
 
 struct Site {
     demo: Rc<DemoCluster>,
-    reports: Reports,
 }
 
 impl Site {
@@ -130,9 +128,9 @@ impl Site {
             }
             (&Method::GET, "/demo/messages") => self.messages(),
             (&Method::GET, "/v1/cluster") if !has_auth => {
-                json(StatusCode::OK, &self.reports.gather(&self.demo).await)
+                json(StatusCode::OK, &reports::gather(&self.demo).await)
             }
-            _ => upstream::pass(&self.demo, &self.reports, Request::from_parts(head, body)).await,
+            _ => upstream::pass(&self.demo, Request::from_parts(head, body)).await,
         }
     }
 

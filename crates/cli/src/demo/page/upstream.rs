@@ -1,36 +1,24 @@
 //! The page's requests to the HTTP addresses of the demo's servers.
 
-use std::error::Error;
-use std::net::SocketAddrV4;
-
-use bytes::Bytes;
-use http_body_util::{BodyExt, Empty};
-use hyper::body::{Body, Incoming};
-use hyper::client::conn::http1::handshake;
-use hyper::header::HOST;
+use http_body_util::BodyExt;
+use hyper::body::Incoming;
 use hyper::{Method, Request, StatusCode};
-use hyper_util::rt::TokioIo;
-use serde_json::Value;
 use tokio::net::TcpStream;
-use tokio::task::spawn_local;
 
-use super::reports::Reports;
 use super::{Response, error};
 use crate::demo::cluster::DemoCluster;
+use crate::demo::http::send;
 use crate::demo::network::State;
 use crate::exit::Exit;
 use crate::failure::Failure;
 
 /// Passes a request to a server, and returns its response as a stream.
-pub(super) async fn pass(
-    demo: &DemoCluster,
-    reports: &Reports,
-    request: Request<Incoming>,
-) -> Response {
+pub(super) async fn pass(demo: &DemoCluster, request: Request<Incoming>) -> Response {
     let faults = demo.faults();
     let running = demo.layout.servers.iter().filter(|it| faults.state(&it.id) == State::Running);
     // Any server handles any request, but only one with a majority succeeds.
-    let best = running.max_by_key(|it| (demo.has_majority(&faults, &it.id), reports.led(&it.id)));
+    let best = running
+        .max_by_key(|it| (demo.has_majority(&faults, &it.id), demo.last_reports.led(&it.id)));
     let Some(server) = best else {
         let failure = Failure::new(Exit::Unreachable, "no server is running");
         return error(StatusCode::SERVICE_UNAVAILABLE, &failure);
@@ -54,23 +42,4 @@ pub(super) async fn pass(
             error(StatusCode::GATEWAY_TIMEOUT, &Failure::new(Exit::Unknown, text))
         }
     }
-}
-
-/// Returns the JSON document at `path`, or `None` after any error.
-pub(super) async fn get_json(address: SocketAddrV4, path: &str) -> Option<Value> {
-    let request = Request::get(path).header(HOST, address.to_string());
-    let request = request.body(Empty::<Bytes>::new()).ok()?;
-    let response = send(TcpStream::connect(address).await.ok()?, request).await.ok()?;
-    serde_json::from_slice(&response.into_body().collect().await.ok()?.to_bytes()).ok()
-}
-
-async fn send<B>(stream: TcpStream, request: Request<B>) -> hyper::Result<hyper::Response<Incoming>>
-where
-    B: Body<Data = Bytes, Error: Into<Box<dyn Error + Send + Sync>>> + 'static,
-{
-    // Without this, a body could wait for the acknowledgement of its header.
-    let _ = stream.set_nodelay(true);
-    let (mut sender, connection) = handshake(TokioIo::new(stream)).await?;
-    spawn_local(connection);
-    sender.send_request(request).await
 }

@@ -1,11 +1,12 @@
 //! What a server of a demo does in addition to `kvctl serve`: it lets the demo control its Raft
-//! clock and its messages, and it narrates writes.
+//! clock and its messages, and it narrates writes and reads.
 //!
 //! The event loop logs the events of a turn after that turn. The turn's messages therefore leave
 //! only at the start of the next one, so that no server logs an effect before its cause.
 
 mod frozen;
 mod narrator;
+mod reads;
 
 use std::io::{self, BufRead, Write};
 use std::sync::mpsc::{self, Receiver};
@@ -20,6 +21,7 @@ use raft::replica::{Carried, Fatal, Replica, SnapshotEnvelope};
 use raft::{Driver, Input, Transport};
 
 use self::narrator::Narrator;
+use self::reads::ReadNarrator;
 use super::control::{Clock, Control, Encoded, Report, ServerState, Timer, to_line};
 use crate::commands::serve::NewTurnRunner;
 
@@ -66,6 +68,7 @@ struct DemoTurns {
     /// Inputs that wait until time is no longer frozen.
     postponed: Vec<Input>,
     narrator: Narrator,
+    reads: ReadNarrator,
     logger: Logger,
     has_auth: bool,
 }
@@ -97,6 +100,7 @@ impl DemoTurns {
             unsent: Vec::new(),
             postponed: Vec::new(),
             narrator: Narrator::new(),
+            reads: ReadNarrator::new(),
             logger,
             has_auth: false,
         })
@@ -213,13 +217,15 @@ impl TurnRunner for DemoTurns {
             _ => None,
         });
         let acknowledging: Vec<_> = acknowledging.collect();
+        self.reads.before_turn(driver.replica().node(), &inputs);
         let deadline = driver.turn(inputs, &mut Outbox { unsent: &mut self.unsent, transport })?;
         let store = driver.replica().machine().map(Machine::store);
         if !self.has_auth && store.is_some_and(|store| store.auth().is_enabled()) {
             self.has_auth = true;
             self.logger.log(Record::new(Level::Info, AUTH_EVENT, ""));
         }
-        let records = self.narrator.observe(driver.replica_mut(), &acknowledging);
+        let mut records = self.narrator.observe(driver.replica_mut(), &acknowledging);
+        records.extend(self.reads.after_turn(driver.replica()));
         records.into_iter().for_each(|record| self.logger.log(record));
         let pause = if has_control || !self.unsent.is_empty() {
             Duration::ZERO

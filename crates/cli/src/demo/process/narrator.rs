@@ -212,7 +212,7 @@ fn holders(node: &Node, index: Index) -> Vec<NodeId> {
     members.filter(|it| node.configuration().is_voter(*it)).map(|it| it.id).collect()
 }
 
-fn names(ids: &[NodeId]) -> String {
+pub(super) fn names(ids: &[NodeId]) -> String {
     ids.iter().map(NodeId::as_str).collect::<Vec<_>>().join(" ")
 }
 
