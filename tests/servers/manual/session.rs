@@ -53,8 +53,6 @@ fn execute(commands: &str, directory: &Path) -> (String, String) {
     let host = free_addresses(4)[0].ip().to_string();
     let write = |name, text: &str| fs::write(directory.join(name), text.replace(HOST, &host));
     let script = format!("trap 'kill -9 $(jobs -p) 2>/dev/null' EXIT\n{commands}");
-    fs::create_dir(directory.join("examples")).unwrap();
-    write("examples/cluster.toml", &Page::read("examples/cluster.toml").text).unwrap();
     write("kv.toml", SINGLE_SERVER).unwrap();
     write("session.sh", &script).unwrap();
 
