@@ -88,7 +88,7 @@ stage_tools() {
 # Installs the system packages of the release tier.
 stage_tools_release() {
     install_packages buildah debootstrap dpkg-dev jq lintian postgresql procps prometheus \
-        protobuf-compiler systemd-container maven default-jdk-headless
+        protobuf-compiler qemu-user systemd-container maven default-jdk-headless
 }
 
 # Checks the formatting of the Rust code.

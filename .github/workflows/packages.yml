@@ -12,13 +12,12 @@ jobs:
   build:
     runs-on: ubuntu-24.04
     timeout-minutes: 60
-    # The program runs on systems whose C library is at least as new as that of this image.
     container: rust:1.95-bookworm
     steps:
       - uses: actions/checkout@v4
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
-      - run: apt-get update && apt-get install --yes dpkg-dev jq
-      - run: packaging/build
+      - run: apt-get update && apt-get install --yes dpkg-dev jq python3-venv
+      - run: packaging/build --arch x86_64 --arch aarch64
       - uses: actions/upload-artifact@v4
         with:
           name: packages

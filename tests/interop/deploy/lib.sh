@@ -55,3 +55,22 @@ with_machines() {
     isolated "${@:2}" "$1" "$debian" "$hierarchy" "$cgroup" ||
         die "a check failed" "see the files of the machines, such as var/log/journal, in $1"
 }
+
+install_rust() {
+    require micromamba "install micromamba (https://mamba.readthedocs.io)"
+    micromamba create --yes --quiet --prefix "$PWD/env" --override-channels --channel conda-forge \
+        --no-deps {rust,rust-src,"rust-std-$(uname -m)-unknown-linux-gnu"}="$1"
+}
+
+# build_packages OPTION...: runs packaging/build, with a toolchain in the cache that has the sources
+# of the standard library.
+build_packages() {
+    local rust
+    rust=$(cached rust-1.95.0 install_rust 1.95.0) || return
+    PATH=$rust/env/bin:$PATH KVCTL_BIN='' "$REPOSITORY/packaging/build" "$@"
+}
+
+# unpack ARCHIVE DIRECTORY
+unpack() {
+    mkdir "$2" && tar -xf "$1" -C "$2" --strip-components=1
+}

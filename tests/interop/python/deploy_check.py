@@ -138,7 +138,8 @@ def main():
     for name in [it for it in os.environ if it.startswith("KVCTL_")]:
         del os.environ[name]
     print("-- image", flush=True)
-    image = Image(Path(sys.argv[1]), sys.argv[2])
+    image = Image(Path(sys.argv[1]))
+    image.build_kvctl(sys.argv[2], shutil.which("kvctl"))
     print("-- Compose", flush=True)
     check_compose(image)
     print("-- Kubernetes", flush=True)

@@ -1,4 +1,4 @@
-"""Builds the example image, and runs containers of it in namespaces without a container engine."""
+"""Builds the example images, and runs their containers in namespaces without a container engine."""
 
 import itertools
 import json
@@ -44,29 +44,45 @@ def mount_overlay(base, changes, target):
 
 
 class Image:
-    """The last stage of the Dockerfile, on a local base image and with the kvctl on the PATH."""
+    """The image that was last selected, among those that a test has built."""
 
-    def __init__(self, work, debian):
+    def __init__(self, work):
         self.work = work
+        self.config = self.root = None
         # buildah keeps a cache in /var/lib regardless of its options.
         mount_overlay("/var/lib", work / "var-lib", "/var/lib")
-        buildah = ["buildah", "--root", work / "images", "--storage-driver", "overlay"]
-        base = run(*buildah, "from", "scratch")
-        run(*buildah, "add", base, debian, "/")
-        run(*buildah, "config", "--env", "PATH=/usr/local/bin:/usr/bin", base)
-        run(*buildah, "commit", base, "docker.io/library/debian:bookworm-slim")
-        (work / "build/out").mkdir(parents=True)
-        run("install", "--strip", shutil.which("kvctl"), work / "build/out/kvctl")
-        trusted = "etc/ssl/certs/ca-certificates.crt"
-        run("install", "-D", "-m", "644", f"/{trusted}", work / "build" / trusted)
-        options = ["--isolation=chroot", "--pull-never", f"--build-context=build={work}/build"]
-        run(*buildah, "build", *options, "-f", EXAMPLES / "Dockerfile", "-t", "kvctl", REPOSITORY)
-        self.config = json.loads(run(*buildah, "inspect", "kvctl"))["OCIv1"]["config"]
-        self.root = Path(run(*buildah, "mount", run(*buildah, "from", "--pull-never", "kvctl")))
         self.hosts = work / "hosts"
         self.hosts.touch()
         # The test resolves the same names as the containers.
         run("mount", "--bind", self.hosts, "/etc/hosts")
+
+    def buildah(self, *arguments):
+        return run(
+            "buildah", "--root", self.work / "images", "--storage-driver=overlay", *arguments
+        )
+
+    def add_base(self, name, root, *settings):
+        base = self.buildah("from", "scratch")
+        self.buildah("add", base, root, "/")
+        self.buildah("config", "--env", "PATH=/usr/local/bin:/usr/sbin:/usr/bin", *settings, base)
+        self.buildah("commit", base, name)
+
+    def build(self, name, *arguments):
+        self.buildah("build", "--isolation=chroot", "--pull-never", "-t", name, *arguments)
+        self.select(name)
+
+    def select(self, name):
+        self.config = json.loads(self.buildah("inspect", "--type=image", name))["OCIv1"]["config"]
+        self.root = Path(self.buildah("mount", self.buildah("from", "--pull-never", name)))
+
+    def build_kvctl(self, debian, program):
+        """Builds the last stage of the Dockerfile, on a local base image and with this program."""
+        self.add_base("docker.io/library/debian:bookworm-slim", debian)
+        build, trusted = self.work / "build", "etc/ssl/certs/ca-certificates.crt"
+        run("install", "-D", "--strip", program, build / "out/kvctl")
+        run("install", "-D", "-m", "644", f"/{trusted}", build / trusted)
+        context = f"--build-context=build={build}"
+        self.build("kvctl", context, "-f", EXAMPLES / "Dockerfile", REPOSITORY)
 
     def publish(self, addresses):
         """Sets the host names that all containers resolve, in place of DNS."""
