@@ -80,7 +80,7 @@ pub enum ServeError {
     },
     /// A command that is let in would not fit into the log.
     #[error(
-        "[wal] segment ({segment_bytes} bytes) must be more than twice the maximum request size \
+        "[wal] segment ({segment_bytes} bytes) must be at least twice the maximum request size \
          ({command_bytes_max} bytes); raise [wal] segment or lower [limits] request"
     )]
     SegmentTooSmall {

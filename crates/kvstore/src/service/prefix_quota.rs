@@ -74,6 +74,7 @@ impl<R: Requester> Service<R> {
 fn refusal(prefix: &Bytes, limit: Limit) -> ServiceError {
     let limit = match limit {
         Limit::Bytes(bytes) => format_size(bytes),
+        Limit::Keys(1) => "1 key".to_owned(),
         Limit::Keys(keys) => format!("{keys} keys"),
     };
     let message = format!(

@@ -1,8 +1,8 @@
 //! The two files of the audit log: the current one, and its predecessor with the suffix `.1`.
 
-use std::fs::{self, File, OpenOptions};
+use std::fs::{self, DirBuilder, File, OpenOptions};
 use std::io::{self, Write};
-use std::os::unix::fs::OpenOptionsExt;
+use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
 #[derive(Debug)]
@@ -14,7 +14,8 @@ pub(super) struct Writer {
 impl Writer {
     /// Checks that the file can be opened. Both files together get at most `bytes_max` bytes.
     pub(super) fn open(path: &Path, bytes_max: u64) -> io::Result<Writer> {
-        path.parent().filter(|it| !it.exists()).map_or(Ok(()), fs::create_dir_all)?;
+        let create = |directory| DirBuilder::new().recursive(true).mode(0o700).create(directory);
+        path.parent().filter(|it| !it.exists()).map_or(Ok(()), create)?;
         let writer = Writer { path: path.to_owned(), file_bytes_max: bytes_max / 2 };
         writer.file().map(|_| writer)
     }
