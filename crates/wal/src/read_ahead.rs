@@ -31,6 +31,11 @@ const MEMORY: Duration = Duration::from_mins(10);
 /// At most two pieces are in flight, so a sync of the log waits for no more than these.
 const PIECE_BYTES: u64 = 256 << 10;
 
+/// After this many bytes, a load pauses for as long as they took. It thus uses at most half of the
+/// disk's time, and a disk that limits its bandwidth does not throttle the log.
+const BYTES_PER_PAUSE: u64 = 4 * PIECE_BYTES;
+const PAUSE_MAX: Duration = Duration::from_millis(100);
+
 /// The announced reads of one directory.
 #[derive(Debug, Default)]
 pub(crate) struct ReadAhead(Arc<Mutex<State>>);
@@ -134,10 +139,15 @@ impl State {
 fn load(file: &fs::File) -> io::Result<()> {
     // The reads that wait for a piece must not start further ones.
     fadvise(file, 0, None, Advice::Random)?;
+    let mut resumed = Instant::now();
     for offset in (0..file.metadata()?.len()).step_by(PIECE_BYTES as usize) {
         fadvise(file, offset, NonZero::new(PIECE_BYTES), Advice::WillNeed)?;
         if let Some(end_of_previous) = offset.checked_sub(1) {
             file.read_at(&mut [0], end_of_previous)?;
+        }
+        if (offset + PIECE_BYTES).is_multiple_of(BYTES_PER_PAUSE) {
+            std::thread::sleep(resumed.elapsed().min(PAUSE_MAX));
+            resumed = Instant::now();
         }
     }
     Ok(())
