@@ -25,6 +25,9 @@ const MISSES_PER_LOAD: u32 = 16;
 /// An announcement takes more system calls than the read.
 const HITS_UNTIL_SAMPLING: u32 = 16;
 
+/// A queued file is not loaded if no read of it was announced for this long. Its scan has ended.
+const INTEREST: Duration = Duration::from_millis(500);
+
 /// Misses and loads are forgotten after this time.
 const MEMORY: Duration = Duration::from_mins(10);
 
@@ -57,6 +60,7 @@ struct Misses {
     is_queued: bool,
     /// The reads since the last miss.
     hits: u32,
+    last_read: Option<Instant>,
 }
 
 fn open(directory: &fs::File, name: &str) -> io::Result<fs::File> {
@@ -83,6 +87,10 @@ impl ReadAhead {
         fadvise(&file, offset, Some(bytes), Advice::WillNeed)?;
         let probe =
             preadv2(&file, &mut [IoSliceMut::new(&mut [0])], offset, ReadWriteFlags::NOWAIT);
+        // A file system that cannot tell gets every announcement, and no load.
+        if probe.is_err_and(|error| error != Errno::AGAIN) {
+            lock(&self.0).files.remove(name);
+        }
         if probe == Err(Errno::AGAIN) && lock(&self.0).on_miss(name) {
             self.spawn(directory).inspect_err(|_| *lock(&self.0) = State::default())?;
         }
@@ -96,7 +104,7 @@ impl ReadAhead {
             while let Some(name) = next {
                 // The file may be gone, and the reads of the scan report any other error.
                 let _ = open(&directory, &name).and_then(|file| load(&file));
-                next = lock(&state).on_loaded();
+                next = lock(&state).on_loaded(Instant::now());
             }
         };
         std::thread::Builder::new().name("read-ahead".to_owned()).spawn(run).map(drop)
@@ -110,7 +118,7 @@ impl State {
             (self.files, self.since) = (BTreeMap::new(), Some(now));
         }
         let misses = self.files.entry(name.to_owned()).or_default();
-        misses.hits = misses.hits.wrapping_add(1);
+        (misses.hits, misses.last_read) = (misses.hits.wrapping_add(1), Some(now));
         misses.hits > HITS_UNTIL_SAMPLING && !misses.hits.is_multiple_of(HITS_UNTIL_SAMPLING)
     }
 
@@ -122,16 +130,24 @@ impl State {
         if misses.count < MISSES_PER_LOAD.saturating_pow(misses.loads + 1) {
             return false;
         }
-        *misses = Misses { count: 0, loads: misses.loads + 1, is_queued: true, hits: 0 };
+        (misses.count, misses.is_queued) = (0, true);
         self.queue.push_back(name.to_owned());
         self.queue.len() == 1
     }
 
     /// Returns the next file to load.
-    fn on_loaded(&mut self) -> Option<String> {
-        let loaded = self.queue.pop_front()?;
-        self.files.entry(loaded).or_default().is_queued = false;
-        self.queue.front().cloned()
+    fn on_loaded(&mut self, now: Instant) -> Option<String> {
+        let loaded = self.files.entry(self.queue.pop_front()?).or_default();
+        (loaded.loads, loaded.is_queued) = (loaded.loads + 1, false);
+        while let Some(name) = self.queue.pop_front() {
+            let Some(misses) = self.files.get_mut(&name) else { continue };
+            misses.is_queued = misses.last_read.is_some_and(|time| now < time + INTEREST);
+            if misses.is_queued {
+                self.queue.push_front(name.clone());
+                return Some(name);
+            }
+        }
+        None
     }
 }
 
@@ -162,7 +178,7 @@ mod tests {
         assert!(!state.skips("file", now));
         let count = (1..10_000).find(|_| state.on_miss("file")).unwrap();
         assert!((0..1000).all(|_| !state.on_miss("file")));
-        assert_eq!(state.on_loaded(), None);
+        assert_eq!(state.on_loaded(now), None);
         count
     }
 
@@ -182,10 +198,13 @@ mod tests {
     }
 
     #[test]
-    fn one_thread_loads_the_files_in_turn() {
-        let mut state = State::default();
-        let names = ["a", "b"].into_iter().cycle().take(2 * MISSES_PER_LOAD as usize);
-        assert_eq!(names.filter(|name| state.on_miss(name)).count(), 1);
-        assert_eq!([state.on_loaded(), state.on_loaded()], [Some("b".to_owned()), None]);
+    fn one_thread_loads_the_files_in_turn_while_they_are_read() {
+        let (mut state, now) = (State::default(), Instant::now());
+        let names = ["a", "b", "c"].into_iter().cycle().take(3 * MISSES_PER_LOAD as usize);
+        assert_eq!(names.filter(|name| !state.skips(name, now) && state.on_miss(name)).count(), 1);
+        let later = now + INTEREST;
+        state.skips("c", later);
+        assert_eq!([(); 2].map(|()| state.on_loaded(later)), [Some("c".to_owned()), None]);
+        assert_eq!((0..MISSES_PER_LOAD).filter(|_| state.on_miss("b")).count(), 1);
     }
 }
