@@ -1,6 +1,6 @@
 //! Decides which values stay in memory. The values that were last written have a part of the cache.
-//! The others enter it when they are read repeatedly, and leave by the CLOCK algorithm: in the order
-//! of their arrival, except that one which was read meanwhile starts over.
+//! The others enter it when they are read repeatedly, and leave by the CLOCK algorithm: in the
+//! order of their arrival, except that one which was read meanwhile starts over.
 //!
 //! Each value holds its own cached bytes. A hit therefore takes no shared lock, and a dead value
 //! frees its memory at once. Only helper threads lock the queues.

@@ -84,6 +84,7 @@ impl<'a> Content<'a> {
             places.push((offset, stored.len() as u32));
             offset += stored.len() as u32;
         }
+        assert!(dictionary.is_empty() || uncompressed.is_empty(), "the copy must end the file");
         start.extend_from_within(..copy_bytes(header_bytes) as usize);
         Ok(Content { start, uncompressed, header_bytes, places })
     }

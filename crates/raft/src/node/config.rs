@@ -42,7 +42,8 @@ pub struct Config {
     /// So much of the log is kept, at most, for followers that need more of it: those that are
     /// being sent a snapshot.
     pub pinned_bytes_max: u64,
-    /// Durable entries kept in memory for followers that lag a little, in bytes.
+    /// Durable entries kept in memory for followers that lag a little, in bytes. A server that
+    /// knows of no such follower keeps a sixteenth.
     pub window_bytes_max: u64,
 }
 

@@ -9,6 +9,10 @@ use crate::node::role::Role;
 use crate::node::types::{Entry, EntryKind, Index, NodeId, Payload};
 use crate::node::{FetchPurpose, Node};
 
+/// This part of the window always stays, so that a server that has just been elected can send the
+/// latest entries without reading its log.
+const IDLE_WINDOW_DIVISOR: u64 = 16;
+
 /// Why a batch of proposals was refused. Nothing of it entered the log.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ProposeError {
@@ -155,8 +159,8 @@ impl Node {
         self.assert_invariants();
     }
 
-    /// Frees the memory of old entries. The whole window is used only while a follower or the state
-    /// machine lags. A small part stays, for the followers of a server that has just been elected.
+    /// Frees the memory of old entries. The whole window is used only while the state machine lags,
+    /// or a follower of this leader.
     pub(in crate::node) fn evict_entries(&mut self) {
         let (bytes_max, durable) = (self.config.window_bytes_max, self.durability.durable());
         self.log.evict(bytes_max, durable);
@@ -164,7 +168,7 @@ impl Node {
         if let Role::Leader(leader) = &self.role {
             unneeded = leader.progress.values().map(Progress::matched).fold(unneeded, Index::min);
         }
-        self.log.evict(bytes_max / 16, unneeded);
+        self.log.evict(bytes_max / IDLE_WINDOW_DIVISOR, unneeded);
     }
 
     /// Committed and durable entries for the state machine, one portion at a time. Nothing behind a

@@ -19,8 +19,9 @@ const URGENT_PIECES: u64 = 4;
 #[derive(Clone, Copy, Default)]
 #[non_exhaustive]
 pub struct AddOptions<'a> {
-    /// With the size of the next snapshot's state, it may
-    /// [use the reserve](Attachments::add_using_reserve).
+    /// Lets a full disk use the space that is reserved for the next snapshot, except for what a
+    /// state of this size needs. The state machine must count the difference in
+    /// [`state_bytes_max`](crate::StateMachine::state_bytes_max).
     pub state_bytes: Option<u64>,
     /// Writes wait for it, so its speed matters more than that of the log's syncs.
     pub is_urgent: bool,
@@ -35,19 +36,6 @@ impl Attachments {
     /// The disk is full or has failed, or the server is stopping.
     pub fn add(&self, content: &[u8]) -> io::Result<Attachment> {
         self.add_parts(&[content], AddOptions::default())
-    }
-
-    /// Like [`add`](Self::add). On a full disk it uses the space that is reserved for the next
-    /// snapshot, but leaves enough for a state of `state_bytes`. The state machine must count the
-    /// difference in [`state_bytes_max`](crate::StateMachine::state_bytes_max).
-    ///
-    /// # Errors
-    /// As for `add`.
-    pub fn add_using_reserve(&self, content: &[u8], state_bytes: u64) -> io::Result<Attachment> {
-        self.add_parts(
-            &[content],
-            AddOptions { state_bytes: Some(state_bytes), ..Default::default() },
-        )
     }
 
     /// Like [`add`](Self::add) for the concatenation of `parts`, which it never has in memory.
