@@ -1,6 +1,8 @@
 //! Tells the program the Git commit from which it is built, in `KVCTL_BUILD_COMMIT`.
 //!
 //! A build without a repository can set that variable itself. Uncommitted changes are not detected.
+//!
+//! With musl, it also has the linker wrap `getaddrinfo`; see `src/musl_hosts.rs`.
 
 use std::env;
 use std::path::Path;
@@ -13,6 +15,9 @@ fn main() {
     let given = env::var(VARIABLE).ok().filter(|commit| !commit.is_empty());
     let commit = given.or_else(commit_of_checkout).unwrap_or_default();
     println!("cargo::rustc-env={VARIABLE}={commit}");
+    if env::var("CARGO_CFG_TARGET_ENV").is_ok_and(|it| it == "musl") {
+        println!("cargo::rustc-link-arg-bins=-Wl,--wrap=getaddrinfo");
+    }
 }
 
 fn commit_of_checkout() -> Option<String> {

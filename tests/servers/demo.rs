@@ -307,7 +307,7 @@ fn read_steps(demo: &DemoAtTerminal) -> Vec<String> {
 #[test]
 fn a_read_is_served_only_after_a_majority_has_confirmed_the_leader() {
     let mut demo = at_terminal();
-    for line in [".lead s1", ".clock stop", "set door open"] {
+    for line in [".lead s1", ".clock stop", "set door shut", "set door open"] {
         demo.enter(line);
     }
     assert_eq!(read_steps(&demo), [""; 0]);

@@ -92,6 +92,8 @@ def main():
     print("-- the tools of the image", flush=True)
     assert member.exec("etcdctl", "get", "ana", "--print-value-only") == "4"
     assert member.exec("kvctl", "-e", "etcd-0:2380", "get", "ana") == "4"
+    image.publish({"In-Hosts": member.ip})
+    assert member.exec("kvctl", "-e", "in-HOSTS:2380", "get", "ana") == "4"
     member.exec("etcdctl", "endpoint", "health", "--cluster")
     member.exec("etcdctl", "snapshot", "save", "/data/back.db")
     member.exec("etcdutl", "snapshot", "restore", "/data/back.db", "--data-dir", "/data/restored")

@@ -104,6 +104,10 @@ fn a_time_selects_the_state_before_a_mistake_in_both_formats() {
     extract("--time '1h ago'").expect_text(13, "before the start of the archive");
     extract("--time '2099-01-01 9:00'").expect_text(6, "is in the future");
     archive.command(&cluster, "extract", "now.db --time now").expect_output("revision  3");
+    let in_no_zone =
+        |time| cluster.sh(&format!("TZ=No/Zone kvctl backup extract archive x --time {time}"));
+    in_no_zone("'1h ago'").expect_text(13, "before the start of the archive");
+    in_no_zone("'2099-01-01 9:00'").expect_text(2, "names no time zone");
     extract("--time soon").expect_text(2, "10m ago");
     cluster.sh("kvctl backup list nothing").expect_text(4, "there is no archive at nothing");
 }

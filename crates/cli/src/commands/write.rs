@@ -187,7 +187,9 @@ async fn send<T>(
 /// Says so if the write at this revision has taken a key off its lease. The reply to a plain set
 /// has no place for that, so the history is asked. The write is done whatever comes of it.
 async fn note_former_lease(context: &CommandContext, key: &Bytes, written: Revision) {
-    let before = context.client().get(key).at_revision(Revision(written.0.saturating_sub(1)));
+    // An earlier revision never changes, so the leader need not confirm its role for this read.
+    let before =
+        context.client().get(key).stale().at_revision(Revision(written.0.saturating_sub(1)));
     if let Ok(Ok(Some(before))) = tokio::time::timeout(FORMER_LEASE_TIMEOUT, before).await
         && let Some(id) = before.lease
     {

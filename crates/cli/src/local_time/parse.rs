@@ -7,6 +7,9 @@ use jiff::{SignedDuration, Span, SpanRelativeTo, Timestamp, ZonedDateTime};
 const INVALID: &str = "this is not a time; write it like `2026-12-27 14:05`, \
                        `2026-12-27T14:05:00Z`, `14:05` or `10m ago`";
 
+const UNKNOWN_ZONE: &str = "the variable TZ names no time zone in /usr/share/zoneinfo; write it \
+                            like Europe/Berlin, or add an offset such as +01:00 to the time";
+
 const MONTHS: [&str; 12] = [
     "january",
     "february",
@@ -54,10 +57,16 @@ pub(crate) fn parse_point(text: &str) -> Result<TimePoint, String> {
 
 /// Returns milliseconds since the Unix epoch.
 pub(crate) fn parse(text: &str) -> Result<u64, String> {
-    if std::env::var_os("TZ").is_some() && TimeZone::try_system().is_err() {
-        return Err("the variable TZ names no known time zone; write it like Europe/Berlin".into());
+    let now = Timestamp::now();
+    let time = parse_at(text, &now.to_zoned_datetime(TimeZone::system()))?;
+    let is_named = std::env::var_os("TZ").is_some_and(|it| it != "UTC" && it != "Etc/UTC");
+    if is_named && TimeZone::try_system().is_err() {
+        // An unknown zone does no harm if the time is the same in another one.
+        let other = TimeZone::fixed(Offset::constant(1));
+        if parse_at(text, &now.to_zoned_datetime(other)) != Ok(time) {
+            return Err(UNKNOWN_ZONE.to_owned());
+        }
     }
-    let time = parse_at(text, &Timestamp::now().to_zoned_datetime(TimeZone::system()))?;
     u64::try_from(time.as_millisecond()).map_err(|_| "the time is before 1970".to_owned())
 }
 

@@ -38,7 +38,11 @@ pub(super) async fn run(
     let inherited = descendants(&[]);
     let (mut supervisor, socket) = start(context, lock, args, &fences).map_err(|error| {
         let text = format!("cannot start the {}: {error}", supervisor::NAME);
-        not_started(Failure::new(Exit::OfCommand(126), text))
+        let failure = Failure::new(Exit::OfCommand(126), text);
+        not_started(match error.kind() {
+            io::ErrorKind::NotFound => failure.hint("check that /proc is mounted"),
+            _ => failure,
+        })
     })?;
     let end = instruct(socket, lock, args.ttl, signals).await;
     while end.is_none() && signal_descendants(SIGKILL, &inherited) > 0 {

@@ -1,5 +1,5 @@
-//! Tells how a server makes each read linearizable: a majority confirms the leader, and only then is
-//! the read served. The steps are taken from the inputs and the completions of a turn.
+//! Tells how a server makes each read linearizable: a majority confirms the leader, and only then
+//! is the read served. The steps are taken from the inputs and the completions of a turn.
 
 use std::collections::VecDeque;
 use std::time::Duration;
