@@ -16,7 +16,7 @@ fn main() {
     let commit = given.or_else(commit_of_checkout).unwrap_or_default();
     println!("cargo::rustc-env={VARIABLE}={commit}");
     if env::var("CARGO_CFG_TARGET_ENV").is_ok_and(|it| it == "musl") {
-        println!("cargo::rustc-link-arg-bins=-Wl,--wrap=getaddrinfo");
+        println!("cargo::rustc-link-arg-bins=-Wl,-wrap,getaddrinfo");
     }
 }
 
