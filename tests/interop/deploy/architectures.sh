@@ -12,6 +12,10 @@ start() {
     pids[$1]=$!
 }
 
+lead() {
+    [[ $("${x86[@]}" leader show) == "$1 "* ]] || "${x86[@]}" leader transfer "$1"
+}
+
 stop_all() {
     local pid
     kill "${pids[@]}"
@@ -36,7 +40,7 @@ compare_members() {
     "${arm[@]}" export >expected
     [ "$(wc -l <expected)" -ge "$1" ]
     for id in s1 s2 s3; do
-        "${x86[@]}" leader transfer "$id"
+        lead "$id"
         "${x86[@]}" export | cmp - expected
     done
 }
@@ -55,7 +59,7 @@ start s2 "${x86[@]}"
 start s3 "${x86[@]}"
 "${x86[@]}" health --wait
 write first "${x86[@]}"
-"${x86[@]}" leader transfer s1
+lead s1
 write second "${arm[@]}"
 compare_members 72
 cp expected before
