@@ -318,10 +318,15 @@ impl Reader {
             ENTRY => {
                 let entry =
                     EtcdEntry::decode(data).ok().filter(|it| is_possible([it.term, it.index]));
+                // No checksum covers the type of a record. A hard state would have no data.
+                let entry = entry.filter(|it| it.kind == NORMAL || !it.data.is_empty());
                 self.add_entry(entry.ok_or(INVALID)?);
             }
             HARD_STATE => {
+                // An entry would have data, or the type 0 in the place of the term.
+                let has_data = leading_numbers(&mut &data[..]).is_some();
                 let state = HardState::decode(data).ok();
+                let state = state.filter(|it| !has_data && (it.term > 0 || it.commit == 0));
                 self.state = state.filter(|it| is_possible([it.term, it.commit])).ok_or(INVALID)?;
             }
             SNAPSHOT => {

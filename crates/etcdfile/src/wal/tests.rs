@@ -119,6 +119,22 @@ proptest! {
 }
 
 #[test]
+fn a_flipped_bit_does_not_turn_an_entry_into_a_hard_state_or_back() {
+    let entry = |kind, data: &'static str| EtcdEntry { kind, term: 2, index: 1, data: data.into() };
+    for (flipped_kind, data) in [
+        (3, entry(0, "").encode_to_vec()),
+        (3, entry(0, "request").encode_to_vec()),
+        (3, entry(1, "change of the members").encode_to_vec()),
+        (2, HardState { term: 1, commit: 1 }.encode_to_vec()),
+    ] {
+        let mut writer = Writer::new();
+        writer.entry(1, 1, 10);
+        writer.record(flipped_kind, data);
+        assert!(matches!(writer.read(), Err(Error::Corrupt { what: "invalid record", .. })));
+    }
+}
+
+#[test]
 fn a_gap_is_an_error_unless_a_committed_snapshot_covers_it() {
     let mut writer = Writer::new();
     writer.entry(1, 1, 0);
