@@ -289,10 +289,14 @@ pub fn one_wall_clock(source: &Source) -> Vec<Violation> {
     })
 }
 
-/// Unsafe code is allowed in two files of the product: for memory maps, and for the training of
-/// zstd dictionaries.
+/// Unsafe code is allowed in three files of the product: for memory maps, for the training of
+/// zstd dictionaries, and for musl's lookup of host names.
 pub fn unsafe_code(source: &Source) -> Vec<Violation> {
-    let files = ["crates/wal/src/mapped_file.rs", "crates/kvstore/src/value_files/dictionary.rs"];
+    let files = [
+        "crates/wal/src/mapped_file.rs",
+        "crates/kvstore/src/value_files/dictionary.rs",
+        "crates/cli/src/musl_hosts.rs",
+    ];
     if files.contains(&source.path()) {
         return Vec::new();
     }

@@ -235,7 +235,7 @@ fn a_new_file_is_still_scrubbed_if_its_value_is_evicted_during_a_checkpoint() {
         std::thread::scope(|scope| {
             scope.spawn(|| {
                 start.wait();
-                (0..2000).for_each(|_| _ = value.evict());
+                (0..2000).for_each(|_| value.evict());
             });
             start.wait();
             checkpoint(&files, &[]);
