@@ -1,6 +1,6 @@
 //! The `kvctl` program; everything it does is in the library beside it.
 
-#[cfg(target_env = "musl")]
+#[cfg(any(target_env = "musl", clippy))]
 mod musl_hosts;
 
 #[global_allocator]
