@@ -12,6 +12,7 @@ import (
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"google.golang.org/grpc"
 )
 
 // operationLimit ends an operation that hangs, so that the later steps still run.
@@ -77,20 +78,29 @@ func (c *capacity) measureIdle(s *servers) (figures, error) {
 	return c.idle, err
 }
 
-func (c *capacity) measureList(s *servers) (figures, error) {
+// duringCold measures an operation on a connection to the leader, with an empty page cache.
+func (c *capacity) duringCold(s *servers,
+	operation func(context.Context, *grpc.ClientConn) error,
+) (figures, error) {
 	conn, err := s.dialLeader()
 	if err != nil {
-		return nil, err
+		return figures{}, err
 	}
 	defer conn.Close()
 	if err := s.evictAll(); err != nil {
-		return nil, err
+		return figures{}, err
 	}
-	valueBytes := 0
-	measured, err := c.during(s, func() (err error) {
+	return c.during(s, func() error {
 		ctx, cancel := context.WithCancel(context.Background())
 		defer cancel()
 		defer time.AfterFunc(operationLimit, cancel).Stop()
+		return operation(ctx, conn)
+	})
+}
+
+func (c *capacity) measureList(s *servers) (figures, error) {
+	valueBytes := 0
+	measured, err := c.duringCold(s, func(ctx context.Context, conn *grpc.ClientConn) (err error) {
 		valueBytes, err = s.workload.list(ctx, pb.NewKVClient(conn))
 		return err
 	})
@@ -140,18 +150,8 @@ func (c *capacity) measureBackup(s *servers) (figures, error) {
 }
 
 func (c *capacity) measureEtcdBackup(s *servers) (figures, error) {
-	conn, err := s.dialLeader()
-	if err != nil {
-		return nil, err
-	}
-	defer conn.Close()
-	if err := s.evictAll(); err != nil {
-		return nil, err
-	}
 	size := 0
-	measured, err := c.during(s, func() error {
-		ctx, cancel := context.WithTimeout(context.Background(), operationLimit)
-		defer cancel()
+	measured, err := c.duringCold(s, func(ctx context.Context, conn *grpc.ClientConn) error {
 		stream, err := pb.NewMaintenanceClient(conn).Snapshot(ctx, &pb.SnapshotRequest{})
 		for err == nil {
 			var part *pb.SnapshotResponse

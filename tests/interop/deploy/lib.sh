@@ -56,17 +56,19 @@ with_machines() {
         die "a check failed" "see the files of the machines, such as var/log/journal, in $1"
 }
 
-install_rust() {
+# install_conda ARGUMENT...: installs packages of conda-forge into the directory `env`.
+install_conda() {
     require micromamba "install micromamba (https://mamba.readthedocs.io)"
-    micromamba create --yes --quiet --prefix "$PWD/env" --override-channels --channel conda-forge \
-        --no-deps {rust,rust-src,"rust-std-$(uname -m)-unknown-linux-gnu"}="$1"
+    micromamba create --yes --quiet --prefix "$PWD/env" --override-channels \
+        --channel conda-forge "$@"
 }
 
 # build_packages OPTION...: runs packaging/build, with a toolchain in the cache that has the sources
 # of the standard library.
 build_packages() {
     local rust
-    rust=$(cached rust-1.95.0 install_rust 1.95.0) || return
+    rust=$(cached rust-1.95.0 install_conda --no-deps \
+        {rust,rust-src,"rust-std-$(uname -m)-unknown-linux-gnu"}=1.95.0) || return
     PATH=$rust/env/bin:$PATH KVCTL_BIN='' "$REPOSITORY/packaging/build" "$@"
 }
 
