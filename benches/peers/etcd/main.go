@@ -35,6 +35,7 @@ Options:
 var (
 	kvctlBinary  = flag.String("kvctl", "", "the kvctl `FILE` to measure")
 	beforeBinary = flag.String("before", "", "another kvctl `FILE`, measured in the same rounds")
+	beforeOnly   = flag.String("before-only", "", "limit --before to rows with these `PREFIXES`")
 	etcdBinary   = flag.String("etcd", os.Getenv("ETCD_BIN"), "the etcd `FILE`")
 	only         = flag.String("only", "", "select rows by `PREFIXES`, such as api,own.get")
 	list         = flag.Bool("list", false, "list the rows and exit")
@@ -74,7 +75,7 @@ func run() error {
 	if *only != "" || *list {
 		sections = append(sections, large.section(), large.archiveSection())
 	}
-	sections, err = selectRows(sections, *only)
+	sections, err = selectRows(sections)
 	if err != nil {
 		return err
 	}
@@ -155,19 +156,35 @@ func visit(g group, sys system, repeats int, all *results) {
 	running.stop()
 }
 
-// selectRows keeps the rows whose names start with the words of one of the prefixes.
-func selectRows(sections []*section, prefixes string) ([]*section, error) {
-	selected := map[*row]bool{}
+// matchRows finds the rows whose names start with the words of one of the prefixes.
+func matchRows(sections []*section, prefixes string) (map[*row]bool, error) {
+	matching := map[*row]bool{}
 	for prefix := range strings.SplitSeq(prefixes, ",") {
 		found := false
 		for _, r := range allRows(sections) {
 			if prefixes == "" || strings.HasPrefix(r.Name+".", prefix+".") {
-				selected[r], found = true, true
+				matching[r], found = true, true
 			}
 		}
 		if !found {
 			return nil, fmt.Errorf("no row matches %q; --list shows the rows", prefix)
 		}
+	}
+	return matching, nil
+}
+
+// selectRows applies --only and --before-only.
+func selectRows(sections []*section) ([]*section, error) {
+	selected, err := matchRows(sections, *only)
+	if err != nil {
+		return nil, err
+	}
+	withBefore, err := matchRows(sections, *beforeOnly)
+	if err != nil {
+		return nil, err
+	}
+	for r := range selected {
+		r.withoutBefore = !withBefore[r]
 	}
 	for _, s := range sections {
 		for i, g := range s.groups {

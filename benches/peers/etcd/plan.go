@@ -68,14 +68,15 @@ type row struct {
 	Rounds map[string][]figures `json:"rounds,omitempty"`
 	Errors map[string][]string  `json:"errors,omitempty"`
 
-	measure                   func(*servers) (figures, error)
-	withoutEtcd, withBaseline bool
+	measure                                  func(*servers) (figures, error)
+	withoutEtcd, withoutBefore, withBaseline bool
 	// repeats measures the row once per round, although its group starts only once.
 	repeats bool
 }
 
 func (r *row) includes(sys system) bool {
-	return (sys.Name != etcd || !r.withoutEtcd) && (sys.Name != baseline || r.withBaseline)
+	return (sys.Name != etcd || !r.withoutEtcd) && (sys.Name != before || !r.withoutBefore) &&
+		(sys.Name != baseline || r.withBaseline)
 }
 
 func plan(z sizes) []*section {
