@@ -193,6 +193,10 @@ func (w *workload) watch(conn *grpc.ClientConn) (finish func() error, err error)
 		}
 		return sum
 	}
+	// A follower that has not applied all earlier writes would send their events too.
+	if err := w.probe(context.Background(), conn); err != nil {
+		return nil, err
+	}
 	ctx, cancel := context.WithCancelCause(context.Background())
 	stream, err := pb.NewWatchClient(conn).Watch(ctx, largeResponses)
 	if err == nil {
