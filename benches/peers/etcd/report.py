@@ -286,6 +286,8 @@ class Bar(NamedTuple):
 
 def bars(results: Results, figure: str, unit: str, prefixes: tuple[str, ...]) -> Iterator[Bar]:
     for name, row in results.rows.items():
+        if figure == "ops_per_s" and results.rounds(name, "kvctl", "rate_percent"):
+            continue  # A fixed rate says nothing about throughput.
         if name.startswith(prefixes) and (ratio := results.ratio(name, figure)):
             kvctl, etcd = (number(results.median(name, s, figure)) for s in PAIR)
             notes = [f"{s} fell behind the rate" for s in PAIR if results.overloaded(name, s)]
