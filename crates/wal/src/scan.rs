@@ -66,6 +66,8 @@ pub(crate) struct DamagedBatch {
     pub(crate) lost: Vec<Position>,
     /// Where its padding begins and ends, if that is not as it was written.
     pub(crate) padding: Option<(u64, u64)>,
+    /// Whether only the padding is damaged, so that the batch is intact after opening.
+    pub(crate) is_mendable: bool,
     /// Set if the medium refused to read, which a torn write never causes.
     pub(crate) unreadable: Option<Failure>,
 }
@@ -367,8 +369,14 @@ impl Scanner<'_> {
         let mut at = offset
             .saturating_add(BATCH_HEADER_BYTES)
             .saturating_add(u64::from(header.directory_bytes));
-        let mut damaged =
-            DamagedBatch { offset, last_before, lost: Vec::new(), padding: None, unreadable: None };
+        let mut damaged = DamagedBatch {
+            offset,
+            last_before,
+            lost: Vec::new(),
+            padding: None,
+            is_mendable: false,
+            unreadable: None,
+        };
         for expected in &self.expected {
             match self.source.view(self.reader, at, expected.length) {
                 Ok(payload) if crc32fast::hash(payload) == expected.checksum => {}
@@ -388,7 +396,8 @@ impl Scanner<'_> {
             // is lost as well, and whoever puts that back writes the padding along.
             Err(failure) => damaged.unreadable = Some(failure),
         }
-        if !damaged.lost.is_empty() || damaged.padding.is_some() || damaged.unreadable.is_some() {
+        damaged.is_mendable = damaged.lost.is_empty() && damaged.unreadable.is_none();
+        if !damaged.is_mendable || damaged.padding.is_some() {
             self.state.damaged.push(damaged);
         }
     }

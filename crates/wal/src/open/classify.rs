@@ -87,6 +87,21 @@ impl RecoveryPlan {
             self.remove.push(spare.sequence);
         }
     }
+
+    /// Keeps the header of the torn batch at `proof` if it is the only evidence that a damaged
+    /// batch was durable. Without it, the next opening would erase that batch as torn.
+    fn keep_evidence(&mut self, proof: Location) {
+        if !ends_with_unproven_damage(&self.parts) {
+            return;
+        }
+        let is_evidence = |range: &&mut ZeroRange| (range.source.sequence, range.from) == proof;
+        let Some(range) = self.zero_ranges.iter_mut().find(is_evidence) else { return };
+        range.from = range.from.saturating_add(BATCH_HEADER_BYTES);
+        if range.to <= range.from {
+            self.zero_ranges.retain(|range| range.from < range.to);
+            self.torn = None;
+        }
+    }
 }
 
 /// Reads a directory and says what is to be done about it. `None` if there is no segment at all.
@@ -116,6 +131,7 @@ pub(crate) fn plan_recovery(
             continue;
         }
         segments.report_cut(&mut plan)?;
+        plan.keep_evidence(segments.proof);
         segments.check_floor(&plan)?;
         plan.rewrites.append(&mut segments.rewrites);
         let oldest = plan.parts.first().map_or(0, |part| part.source.sequence);
@@ -123,6 +139,21 @@ pub(crate) fn plan_recovery(
         plan.remove.extend(sequences.filter(|sequence| *sequence < oldest));
         return Ok(Some(plan));
     }
+}
+
+/// Whether a batch stays damaged after opening, and no later batch of these parts proves that it
+/// was durable.
+fn ends_with_unproven_damage(parts: &[Part]) -> bool {
+    for part in parts.iter().rev() {
+        let Content::Scanned(scan) = &part.content else { return false };
+        if scan.damaged.iter().any(|batch| !batch.is_mendable && batch.offset >= scan.proof) {
+            return true;
+        }
+        if scan.proof > 0 {
+            return false;
+        }
+    }
+    false
 }
 
 fn last_scan(parts: &[Part]) -> Option<(&Source, &Scan)> {

@@ -247,17 +247,18 @@ fn contradiction(disk: &dyn Disk, parts: &[Part]) -> OpenError {
 /// Writes what the plan asks for, and nothing else. Doing it twice, or half and then again,
 /// changes nothing.
 pub(crate) fn put_in_order(disk: &dyn Disk, plan: &RecoveryPlan) -> Result<(), OpenError> {
-    for wipe in &plan.zero_ranges {
-        let source = &wipe.source;
-        let failed = |operation, error| Failure::new(operation, &source.path, error);
-        write_zeros(&*source.file, wipe.from, wipe.to).map_err(|error| failed("wipe", error))?;
-        uninterrupted(|| source.file.sync_data()).map_err(|error| failed("sync", error))?;
-    }
+    // The torn tail is erased last, because it may be the evidence that these bytes were durable.
     for mend in &plan.rewrites {
         let source = &mend.source;
         let failed = |operation, error| Failure::new(operation, &source.path, error);
         write_all_at(&*source.file, &mend.bytes, mend.offset)
             .map_err(|error| failed("mend", error))?;
+        uninterrupted(|| source.file.sync_data()).map_err(|error| failed("sync", error))?;
+    }
+    for wipe in &plan.zero_ranges {
+        let source = &wipe.source;
+        let failed = |operation, error| Failure::new(operation, &source.path, error);
+        write_zeros(&*source.file, wipe.from, wipe.to).map_err(|error| failed("wipe", error))?;
         uninterrupted(|| source.file.sync_data()).map_err(|error| failed("sync", error))?;
     }
     remove_all(disk, plan)

@@ -41,6 +41,7 @@ mod scrubbing;
 mod segment_boundaries;
 mod smoke;
 mod space;
+mod torn_evidence;
 mod unneeded;
 mod unreadable;
 mod unreadable_segments;
