@@ -66,9 +66,10 @@ fn ask(medium: &SimDisk, expected: (Position, Position)) {
     assert_eq!((ends(&wal), wal.lost()), (expected, everything));
     if start.index < last.index {
         let check = OpenChecks { floor: Some(last.index + 1), ..check };
-        // What was a torn end is damage then, and may have lost no more than payloads.
-        if let Some(wal) = open(&medium.fork(), check) {
-            let is_reached = wal.last().index > last.index && !wal.lost().is_empty();
+        // The torn tail then counts as damage, which may affect only payloads and padding.
+        if let Ok((wal, recovery)) = Wal::open(medium.fork().disk(), options(), check) {
+            let is_damaged = !recovery.lost.is_empty() || !recovery.mended.is_empty();
+            let is_reached = wal.last().index > last.index && is_damaged;
             assert!(is_reached, "it ends below what was durable");
         }
     }
