@@ -120,6 +120,11 @@ impl Truncator {
             self.zero_from(source.sequence, scanned.end)?;
             return Ok(Progress::Made);
         }
+        // Opening ignores everything after a torn batch, which would include the prefix record.
+        if let Some(torn) = scanned.damaged.iter().find(|batch| batch.offset >= scanned.proof) {
+            self.zero_from(source.sequence, torn.offset)?;
+            return Ok(Progress::Made);
+        }
         let next = source.sequence.saturating_add(1);
         let successor = unused.first().filter(|head| head.source.sequence == next);
         if scanned.seal_offset.is_some() && successor.is_none_or(|head| head.problem.is_some()) {

@@ -1,7 +1,9 @@
 //! Lost history: what is left opens again, and everything that was given up lies beside it.
 
 use wal::sim_disk::{OperationKind, SimDisk};
-use wal::{Append, Damage, Entry, Inspector, OpenChecks, OpenError, Position, Salvage, Wal};
+use wal::{
+    Append, Damage, Entry, Inspector, LogEnd, OpenChecks, OpenError, Position, Salvage, Wal,
+};
 
 use crate::bounded::run_jobs;
 use crate::harness::{observe, options};
@@ -259,4 +261,17 @@ fn a_log_whose_only_segment_was_cut_short_keeps_what_stands_before_the_cut() {
     assert!((4..10).contains(&found.last.index), "{:?}", found.last);
     let (wal, _) = Wal::open(medium.disk(), options(SEGMENT_BYTES), OpenChecks::default()).unwrap();
     assert_eq!(wal.last(), found.last);
+}
+
+#[test]
+fn a_log_without_its_first_segment_is_salvaged_although_its_last_payload_is_torn() {
+    let sample = Sample::new();
+    let (medium, last) = (&sample.medium, sample.last_file());
+    medium.corrupt(&last, |contents| contents[sample.last_batch as usize + 60] ^= 1);
+    let (_, recovery) = sample.open(&medium.fork(), OpenChecks::default()).unwrap();
+    assert!(matches!(recovery.ending, LogEnd::Torn(_)), "{recovery:?}");
+    assert!(medium.destroy(&medium.files()[0]));
+    let found = salvage(medium).unwrap();
+    assert_eq!(found.last, sample.before_last.last());
+    check_what_is_left(&sample, medium, &found, "a torn payload");
 }
