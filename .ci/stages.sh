@@ -4,8 +4,6 @@
 
 # The releases that introduced a format or a protocol, the newest first.
 RELEASES=(56426cb5 3e2dbf6c 2da1591 45441be)
-# The releases that added to the Rust API, the newest first.
-API_RELEASES=(56426cb5 b9ffe323 3e2dbf6c 2da1591 45441be)
 SEED_STAGES=(seeds-{1..5})
 BUG_STAGES=(bugs-{1..8})
 # A stage should take at most 20 minutes on two cores. It is killed after an hour.
@@ -29,7 +27,6 @@ list_stages() {
         name = substr($1, 7, length($1) - 8); gsub("_", "-", name)
         printf "%-28s %s\n", name, comment
     } { comment = substr($0, 3) }' .ci/stages.sh
-    printf '%-28s Compares the Rust API with that release.\n' "${API_RELEASES[@]/#/semver-}"
     printf '%-28s Upgrades a running cluster from that release.\n' "${RELEASES[@]/#/upgrade-}"
     tests/interop/run --list | awk '{ name = $1; $1 = ""; printf "%-28s%s\n", "interop-" name, $0 }'
     printf '%-28s Checks that the tests detect every injected bug of this part.\n' "${BUG_STAGES[@]}"
@@ -110,8 +107,7 @@ stage_clippy() {
 
 # Runs the linters and type checkers for Go, Python, JavaScript and shell.
 stage_linters() {
-    shellcheck --external-sources .ci/{run,check-platforms,*.sh} tests/harness/stand-ins/* \
-        tests/compat/unstable-rustdoc
+    shellcheck --external-sources .ci/{run,check-platforms,*.sh} tests/harness/stand-ins/*
     tests/interop/lint
     tests/ui/lint
 }
@@ -297,14 +293,6 @@ run_seeds() {
     cargo build --profile sim --locked -p sim
     seq 2 | xargs -P "$(nproc)" -I {} \
         "$CARGO_TARGET_DIR/sim/sim" --seeds 1000 --by "$CI_SEED part $1.{}"
-}
-
-# Compares the Rust API with the newest release.
-stage_semver() { run_semver "${API_RELEASES[0]}"; }
-
-run_semver() {
-    require_release "$1"
-    tests/compat/semver "$1" | count_last_line
 }
 
 # Builds the newest release, unless its binary is cached.

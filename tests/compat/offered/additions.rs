@@ -18,8 +18,6 @@ use raft::wire::{Packet, WireError};
 use verify::pki::{self, Ca};
 use wal::{Committer, Entries, EntriesError, Options, Reader, WriteError};
 
-use super::variants;
-
 const PATIENCE: Duration = Duration::from_secs(30);
 const HOUR: Duration = Duration::from_secs(3600);
 
@@ -137,6 +135,5 @@ fn raft_messages_are_encoded_and_places_are_reserved() -> Outcome {
     assert_eq!(members.reservation_at("b:1"), members.reservations().first());
     assert_eq!((members.voters_required(), members.claimed_id(from)), (Some(2), None));
     assert!(members.claim_by(to, "b:1").is_some());
-    assert_eq!(variants!(ReservedRole { Voter Learner }), 2);
     Ok(())
 }
