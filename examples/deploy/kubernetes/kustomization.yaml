@@ -9,7 +9,7 @@ resources:
 images:
   # Add `newName` with the name of the image in your registry.
   - name: kvctl
-    newTag: 0.1.2
+    newTag: 0.1.3
 configMapGenerator:
   - name: kvctl
     files: [cluster.toml]
