@@ -63,4 +63,10 @@ kept! {
     a_member_that_was_taken_over_from_etcd_continues "taken-over"
     an_archive_can_be_restored_and_continued "archive"
     an_encrypted_archive_can_be_restored_and_continued "encrypted-archive"
+    quotas_keep_their_limits_and_usage "quotas"
+    a_damaged_snapshot_is_restored_from_its_parity_file "parity"
+    value_files_of_a_held_level_are_read_before_and_after_it_rises "held-value-files"
+    a_member_that_was_taken_over_at_a_held_level_continues "held-taken-over"
+    an_archive_of_a_held_level_can_be_restored_and_continued "held-archive"
+    a_member_whose_fence_is_a_socket_continues "socket-fence"
 }

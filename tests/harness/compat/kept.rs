@@ -4,9 +4,12 @@
 
 use std::fs::{self, File};
 use std::io::Write;
+use std::os::unix::fs::FileTypeExt;
+use std::os::unix::net::UnixListener;
 use std::path::{Path, PathBuf};
 
-/// The list's name. On each line the length of a file, or `-` for a directory, and the path.
+/// The list's name. Each line has the length of a file, `-` for a directory or `s` for a socket,
+/// and then the path.
 const LIST: &str = "files.txt";
 
 /// Everything below a directory, directories before what they hold.
@@ -37,6 +40,8 @@ pub fn keep(directory: &Path, kept: &Path) {
         let length = if path.is_dir() {
             fs::create_dir(kept.join(name)).expect("a directory can be made");
             "-".to_owned()
+        } else if path.metadata().is_ok_and(|it| it.file_type().is_socket()) {
+            "s".to_owned()
         } else {
             let content = fs::read(&path).expect("a file can be read");
             let end = content.iter().rposition(|byte| *byte != 0).map_or(0, |last| last + 1);
@@ -58,6 +63,10 @@ pub fn restore(kept: &Path, directory: &Path) {
         let path = directory.join(name);
         if length == "-" {
             fs::create_dir_all(&path).expect("a directory can be made");
+            continue;
+        }
+        if length == "s" {
+            UnixListener::bind(&path).expect("a socket can be made");
             continue;
         }
         fs::copy(kept.join(name), &path).expect("a kept file can be copied");

@@ -38,7 +38,7 @@ pub struct Sample {
 }
 
 /// Everything that a release keeps.
-pub const SAMPLES: [Sample; 25] = [
+pub const SAMPLES: [Sample; 31] = [
     Sample { name: "alone", servers: (1, 1), make: alone },
     Sample { name: "compacted", servers: (1, 1), make: compacted },
     Sample { name: "joined", servers: (3, 4), make: joined },
@@ -64,6 +64,12 @@ pub const SAMPLES: [Sample; 25] = [
     Sample { name: "taken-over", servers: (1, 1), make: files::taken_over },
     Sample { name: "archive", servers: (1, 1), make: files::plain_archive },
     Sample { name: "encrypted-archive", servers: (1, 1), make: files::encrypted_archive },
+    Sample { name: "quotas", servers: (1, 1), make: files::quotas },
+    Sample { name: "parity", servers: (1, 1), make: files::parity },
+    Sample { name: "held-value-files", servers: (1, 1), make: files::held_value_files },
+    Sample { name: "held-taken-over", servers: (1, 1), make: files::held_taken_over },
+    Sample { name: "held-archive", servers: (1, 1), make: files::held_archive },
+    Sample { name: "socket-fence", servers: (1, 1), make: files::socket_fence },
 ];
 
 /// Keeps what a program writes in `tests/compat`, under the name of its commit: what has this name,
@@ -178,7 +184,7 @@ fn compact(cluster: &Cluster) {
 }
 
 /// The newest snapshot of a server, by the path that steps give it.
-fn snapshot_of(cluster: &Cluster, id: &str) -> String {
+pub(super) fn snapshot_of(cluster: &Cluster, id: &str) -> String {
     let files = fs::read_dir(cluster.server(id).data().join("snapshots")).expect("it has some");
     let names = files.map(|file| file.expect("a file").file_name().into_string().expect("text"));
     let newest = names.filter(|name| name.ends_with(".own")).max().expect("it has one");

@@ -1,5 +1,5 @@
-//! The fixtures of feature level 4: value files, a directory after a takeover, and archives. Each
-//! function writes one directory and returns the steps that check it.
+//! The fixtures of feature levels 4 and 5: value files, a directory after a takeover, archives,
+//! quotas and parity files. Each function writes one directory and returns the steps that check it.
 
 use std::fs;
 
@@ -7,11 +7,12 @@ use rustix::process::Signal;
 use serde_json::json;
 
 use super::archive::catch_up;
+use super::record::snapshot_of;
 use super::record_features::{force_snapshot, ok};
-use super::replay::{etcd_flags, look, post, start_with_etcd_flags};
+use super::replay::{etcd_flags, hold, look, post, start_with_etcd_flags};
 use super::rollback::value;
-use crate::cluster::Cluster;
-use crate::http::base64;
+use crate::cluster::{Cluster, eventually};
+use crate::http::{LIMIT, base64};
 
 /// A test vector of age's specification.
 const PUBLIC_KEY: &str = "age1zvkyg2lqzraa2lnjvqej32nkuu0ues2s82hzrye869xeexvn73equnujwj";
@@ -47,6 +48,15 @@ pub(super) fn value_files(_: &str, cluster: &mut Cluster) -> String {
 
 /// The directory of etcd 3.4 after a takeover, with the fence and with etcd's own files.
 pub(super) fn taken_over(_: &str, cluster: &mut Cluster) -> String {
+    take_over(cluster, "member/snap")
+}
+
+/// The same after the fence has become a directory with a socket.
+pub(super) fn socket_fence(_: &str, cluster: &mut Cluster) -> String {
+    take_over(cluster, "member/snap/db")
+}
+
+fn take_over(cluster: &Cluster, fence: &str) -> String {
     let call = |name: &str, request: serde_json::Value| {
         let (status, body) = post(cluster, "-", name, &request.to_string());
         assert_eq!(status, 200, "{name}: {body}");
@@ -63,6 +73,7 @@ pub(super) fn taken_over(_: &str, cluster: &mut Cluster) -> String {
     etcd.wait();
     let server = start_with_etcd_flags(cluster);
     put("app/b", "later");
+    eventually("the fence", LIMIT, || cluster.server("s1").data().join(fence).metadata().ok());
     drop(server);
     remove_link(cluster);
     let all = json!({ "key": base64("app/"), "range_end": base64("app0") });
@@ -111,4 +122,70 @@ fn archive(cluster: &mut Cluster, recipient: &str, identity: &str) -> String {
         extract("base", " --rev 3"),
         extract("latest", "")
     )
+}
+
+/// Quotas and compactions of etcd's API in a checkpoint and in the log, and a saved snapshot.
+pub(super) fn quotas(_: &str, cluster: &mut Cluster) -> String {
+    cluster.add_http_address("s1");
+    cluster.start("s1");
+    let mut checks = String::new();
+    for (number, side) in (0..).zip(["before", "after"]) {
+        if side == "after" {
+            force_snapshot(cluster);
+        }
+        ok(cluster, &format!("quota set {side}/ --keys 1 --bytes 1MiB"));
+        ok(cluster, &format!("quota set {side}-warns/ --bytes 1KiB --warn"));
+        ok(cluster, "quota set gone/ --keys 1");
+        ok(cluster, "quota remove gone/");
+        ok(cluster, &format!("set {side}/a replaced"));
+        let revision = ok(cluster, &format!("set {side}/a {} -o value", value(number, 2000)));
+        let compaction = json!({ "revision": revision }).to_string();
+        assert_eq!(post(cluster, "-", "kv/compaction", &compaction).0, 200);
+        checks += &format!("run set {side}/b 1\nlines history {side}/a -o jsonl\n");
+    }
+    ok(cluster, "snapshot save saved.snapshot");
+    cluster.server_mut("s1").kill();
+    format!(
+        "{}run snapshot verify saved.snapshot -o json\nlines snapshot show saved.snapshot\n\
+         start s1\nrun quota list -o json\n{checks}run show -o json\n",
+        look("s1")
+    )
+}
+
+/// The parity file of a single server, from which it restores its damaged snapshot.
+pub(super) fn parity(_: &str, cluster: &mut Cluster) -> String {
+    cluster.start("s1");
+    ok(cluster, "set app/a 1");
+    force_snapshot(cluster);
+    let snapshots = cluster.server("s1").data().join("snapshots");
+    eventually("a parity file", LIMIT, || {
+        let mut files = fs::read_dir(&snapshots).ok()?.flatten();
+        files.find(|file| file.path().extension().is_some_and(|it| it == "parity"))
+    });
+    cluster.server_mut("s1").kill();
+    let snapshot = snapshot_of(cluster, "s1");
+    // The offset is after the header, of which a snapshot has a second copy.
+    format!("flip {snapshot} 1100\nrun snapshot verify {snapshot} -q\nstart s1\nrun show -o json\n")
+}
+
+/// [`value_files`] while the feature level is held at 4.
+pub(super) fn held_value_files(program: &str, cluster: &mut Cluster) -> String {
+    hold(cluster, Some(4));
+    let steps = value_files(program, cluster);
+    let quota = "run quota set app/ --keys 99 -q\n";
+    format!("hold 4\n{steps}{quota}hold -\nkill s1\nstart s1\n{quota}run show -o json\n")
+}
+
+/// [`taken_over`] while the feature level is held at 4, where the fence is a regular file.
+pub(super) fn held_taken_over(program: &str, cluster: &mut Cluster) -> String {
+    hold(cluster, Some(4));
+    let steps = taken_over(program, cluster);
+    let read = json!({ "key": base64("app/a") });
+    format!("hold 4\n{steps}hold -\netcd s1\npost - kv/range {read}\n")
+}
+
+/// An archive of a cluster that was held at level 4. It is continued without the hold.
+pub(super) fn held_archive(program: &str, cluster: &mut Cluster) -> String {
+    hold(cluster, Some(4));
+    plain_archive(program, cluster)
 }

@@ -17,6 +17,8 @@
 //! remaining 6fc5 100 200      checks that a lease has between 100 and 200 seconds left
 //! etcd s1                     starts or restarts s1 with etcd's flags, and waits until it is ready
 //! backup archive OPTIONS      continues the archive until it has the current revision
+//! hold 4                      holds the feature level from the next start of s1 on; `-` releases
+//! flip $DIR/file 200          inverts a bit of the byte at this offset
 //! ```
 
 use std::fs;
@@ -30,6 +32,7 @@ use super::traffic::PATIENCE;
 use super::{archive, kept};
 use crate::cluster::{Background, Cluster, Reserved, Server, eventually};
 use crate::http::{Gateway, LIMIT};
+use crate::rot::flip;
 use tidy::repository;
 
 /// The name of the file that holds the steps.
@@ -126,6 +129,13 @@ pub(super) fn start_with_etcd_flags(cluster: &Cluster) -> Background {
     server
 }
 
+/// Sets the hold on the feature level for the next start of s1, also with etcd's flags.
+pub(super) fn hold(cluster: &mut Cluster, level: Option<u32>) {
+    cluster.server_mut("s1").hold_level(level);
+    let value = level.map(|level| level.to_string()).unwrap_or_default();
+    cluster.set_variable("KVCTL_HOLD_FEATURE_LEVEL", &value);
+}
+
 /// Does one step; returns what came of it if that is to be noted.
 fn step(cluster: &mut Cluster, line: &str) -> Option<String> {
     let (verb, words) = line.split_once(' ').expect("a verb, and what it is about");
@@ -147,6 +157,15 @@ fn step(cluster: &mut Cluster, line: &str) -> Option<String> {
         }
         "http" => {
             cluster.add_http_address(words[0]);
+            None
+        }
+        "hold" => {
+            hold(cluster, words[0].parse().ok());
+            None
+        }
+        "flip" => {
+            let path = words[0].replace("$DIR", &cluster.directory().to_string_lossy());
+            flip(Path::new(&path), words[1].parse().expect("an offset"));
             None
         }
         "user" => {
