@@ -3,7 +3,7 @@
 # its description in `.ci/run --list`. Each stage builds what it needs, so it can run alone.
 
 # The releases that introduced a format or a protocol, the newest first.
-RELEASES=(56426cb5 3e2dbf6c 2da1591 45441be)
+RELEASES=(a1da8b6b 56426cb5 3e2dbf6c 2da1591 45441be)
 SEED_STAGES=(seeds-{1..5})
 BUG_STAGES=(bugs-{1..8})
 # A stage should take at most 20 minutes on two cores. It is killed after an hour.
