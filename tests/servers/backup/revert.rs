@@ -2,11 +2,14 @@
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::process::Stdio;
+use std::time::Duration;
 
 use verify::cluster::{Cluster, shell_command, terminal};
 
 use super::archive::{backing_up, wait_for_revision};
 use super::{KVCTL, started};
+
+const HOUR: Duration = Duration::from_secs(3600);
 
 /// Revision 8 has good keys, and later ones have mistakes.
 fn make_mistakes(cluster: &Cluster) {
@@ -53,11 +56,69 @@ fn a_prefix_returns_to_its_history_or_to_an_archive() {
     cluster.sh("kvctl compact 15 --yes").expect_code(0);
     revert("--yes").expect_text(13, "--from DEST");
     wait_for_revision(&cluster, &archive, 15);
-    let done = revert("--yes --from archive").expect_code(0);
+    let done = revert("--yes --from archive").expect_text(5, "1 key whose lease has ended");
     assert_eq!(done.stdout, format!("{PREVIEW}reverted {counts}"));
     assert_eq!(values(&cluster), "2153x");
     cluster.sh("kvctl lease revoke $(cat alive)").expect_code(0);
     assert_eq!(values(&cluster), "213x");
+}
+
+#[test]
+fn the_archive_of_another_cluster_is_refused() {
+    let (cluster, other) = (started(1), started(1));
+    let (archive, _backup) = backing_up(&other, "");
+    other.sh("kvctl set app/a other").expect_code(0);
+    wait_for_revision(&other, &archive, 2);
+    let script = "set -e; kvctl set app/a own; kvctl user add root:secret
+        kvctl user grant-role root root; kvctl role add app; kvctl user add ana:secret
+        kvctl role grant-permission app readwrite --prefix app/; kvctl user grant-role ana app
+        kvctl auth enable";
+    cluster.sh(script).expect_code(0);
+    let from = other.directory().join("archive");
+    let revert = format!("revert -q --yes --prefix app/ --rev 2 --from {}", from.display());
+    let as_user = |user, line: &str| cluster.sh(&format!("kvctl --user {user}:secret {line}"));
+    for user in ["root", "ana"] {
+        as_user(user, &revert).expect_text(6, "belongs to another cluster");
+    }
+    assert_eq!(as_user("ana", "get app/a").stdout, "own\n");
+    as_user("ana", &format!("{revert} --other-cluster")).expect_code(0);
+    assert_eq!(as_user("ana", "get app/a").stdout, "other\n");
+}
+
+#[tokio::test]
+async fn locks_and_keys_with_live_leases_are_left_to_their_holders() {
+    let cluster = started(1);
+    let kv = cluster.client_at("s1");
+    let former = kv.campaign("app/lock", "").ttl(HOUR).await.unwrap();
+    let revision = kv.set("app/data", "1").await.unwrap().revision;
+    // The lease of the former holder is still alive.
+    kv.delete(&former.fence().key).await.unwrap();
+    let holder = kv.campaign("app/lock", "").ttl(HOUR).await.unwrap();
+    kv.set("app/data", "x").ttl(HOUR).await.unwrap();
+    let registered = kv.set("app/server", "2").ttl(HOUR).await.unwrap().revision;
+    let revert =
+        |revision| cluster.sh(&format!("kvctl revert --prefix app/ --rev {revision} --yes"));
+    let done = revert(revision).expect_code(0);
+    assert!(done.stdout.ends_with("0 created, 1 changed, 0 deleted, 3 skipped\n"), "{done:?}");
+    assert_eq!((values(&cluster).as_str(), kv.count("app/lock/").await.unwrap()), ("12", 1));
+    assert_eq!(kv.get("app/data").await.unwrap().unwrap().lease, None);
+
+    holder.proclaim("3").await.unwrap();
+    kv.set("app/server", "4").ttl(HOUR).await.unwrap();
+    revert(registered).expect_text(5, "1 key that a live lease owns");
+    assert_eq!(values(&cluster), "134");
+}
+
+#[test]
+fn a_deleted_key_with_a_ttl_is_restored_only_with_a_new_one() {
+    let cluster = started(1);
+    cluster.sh("kvctl set session 1 --ttl 1h && kvctl del session").expect_code(0);
+    let skipped = cluster.sh("kvctl revert session --rev 2 --yes").expect_text(5, "--rev 2 --ttl");
+    assert!(!skipped.stdout.contains("would"), "{}", skipped.stdout);
+    let restore = || cluster.sh("kvctl revert session --rev 2 --yes --ttl 1h").expect_code(0);
+    restore().expect_output("1 created");
+    assert!(cluster.sh("kvctl get session -o json").json()["lease"].is_string());
+    restore().expect_output("no key differs");
 }
 
 #[test]

@@ -164,9 +164,12 @@ Examples:
   kvctl revert --prefix app/ --time '10m ago' --from /mnt/backup/kvctl
   kvctl revert --namespace shop --rev 1041 --from s3://backups/kvctl
 
-It lists the keys that it would create (+), change (~) and delete (-), and asks for confirmation.
-A key that changes after that list is left alone, and the exit code is then 5. A key whose lease
-has ended is skipped (!). The keys are written one by one, as new revisions."
+It lists the keys that it would create (+), change (~), delete (-) and skip (!), and asks for
+confirmation. The keys are written one by one, as new revisions.
+
+It skips the keys of locks, keys that a live lease now owns, and keys whose earlier lease has ended,
+which --ttl restores. It also leaves a key alone that changes after the list. The exit code is 5 if
+an earlier value is still missing, except that of a lock."
 )]
 pub(crate) struct RevertArgs {
     #[command(flatten)]
@@ -180,6 +183,12 @@ pub(crate) struct RevertArgs {
     /// Read that state from an archive [default: the history of the cluster]
     #[arg(long, value_name = "DEST", value_parser = destination())]
     pub(crate) from: Option<Destination>,
+    /// Accept an archive of another cluster, or of this one before a restore
+    #[arg(long, requires = "from")]
+    pub(crate) other_cluster: bool,
+    /// Also restore the keys whose lease has ended, with this time to live, such as 30s or 20h
+    #[arg(long, value_parser = values::ttl)]
+    pub(crate) ttl: Option<Duration>,
     /// Only list the changes
     #[arg(long)]
     pub(crate) dry_run: bool,

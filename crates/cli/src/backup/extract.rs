@@ -21,8 +21,8 @@ pub(super) async fn run(console: Console, args: ExtractArgs) -> Result<(), Failu
     let output = NewSnapshot::create(&file)?;
     let (directory, progress) = (output.directory(), console.clone());
     let extracting = output.fill((&console, signals), move |writer| {
-        let (replay, moment, _) =
-            restore(archive.source(), &keys, target, (&directory, &progress))?;
+        let (replay, moment) =
+            restore((archive.source(), &keys), target, (&directory, &progress), |_| Ok(()))?;
         let bytes = writer.write(&replay, format, &progress)?;
         let keys = replay.store().size().keys;
         Ok(Extracted { file: file.display().to_string(), moment, time, keys, bytes })

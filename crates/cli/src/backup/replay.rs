@@ -73,18 +73,18 @@ impl Target {
     }
 }
 
-/// Restores a state, and returns it with the ID of its cluster. Its large values are kept in a
-/// temporary file in `scratch`.
+/// Restores a state. Its large values are kept in a temporary file in `scratch`. `check_cluster`
+/// gets the ID of the archived cluster before anything large is read.
 pub(crate) fn restore(
-    source: (&Destination, &StorageArgs),
-    keys: &ReadArchiveArgs,
+    (source, keys): ((&Destination, &StorageArgs), &ReadArchiveArgs),
     target: Target,
     (scratch, console): (&Path, &Console),
-) -> Result<(Replay, Moment, String), Failure> {
+    check_cluster: impl FnOnce(&str) -> Result<(), Failure>,
+) -> Result<(Replay, Moment), Failure> {
     let archive = Archive::open(source, keys, console)?;
     let catalog = Catalog::require(&archive)?;
-    let (replay, moment) = restore_from(&archive, &catalog, target, scratch)?;
-    Ok((replay, moment, catalog.cluster_id))
+    check_cluster(&catalog.cluster_id)?;
+    restore_from(&archive, &catalog, target, scratch)
 }
 
 pub(super) fn restore_from(

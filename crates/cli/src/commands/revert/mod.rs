@@ -4,12 +4,13 @@ mod plan;
 mod spool;
 
 use std::io::{self, Write};
+use std::time::Duration;
 
 use futures_util::{StreamExt, stream};
 use kvstore::{Client, Error, ErrorKind, Keys, Revision};
 use serde_json::{Value, json};
 
-use self::spool::{Action, Spool, Step};
+use self::spool::{Action, Counts, Spool, Step};
 use super::write::keys_in_words;
 use crate::args::RevertArgs;
 use crate::context::{CommandContext, ask, can_ask};
@@ -22,12 +23,15 @@ const WRITES_IN_FLIGHT: usize = 64;
 
 /// `kvctl revert`.
 pub(super) async fn run(context: &CommandContext, args: RevertArgs) -> Result<(), Failure> {
-    let (filter, is_dry_run) = (args.keys.selected()?, args.dry_run);
+    let (filter, is_dry_run, ttl) = (args.keys.selected()?, args.dry_run, args.ttl);
     // Loading an archive takes long, so an unusable cluster is reported first.
     plan::list(context, &filter).keys_only().limit(1).await?;
     let (mut earlier, revision) = plan::earlier_keys(context, filter.clone(), args).await?;
     check_earlier(context, (&filter, revision), &mut earlier)?;
     let mut plan = plan::plan(context, &filter, earlier).await?;
+    if ttl.is_none() {
+        plan = plan::skip_ended_leases(context, plan).await?;
+    }
     // A reader that has left must not make the command look successful.
     let unprinted = |failure: Failure| match is_dry_run {
         true => failure,
@@ -41,30 +45,49 @@ pub(super) async fn run(context: &CommandContext, args: RevertArgs) -> Result<()
         }
     }
     let planned = Summary { revision, counts: plan.counts, conflicts: 0, is_done: false, changes };
-    if is_dry_run || planned.writes() == 0 {
+    if is_dry_run || planned.counts.total() == 0 {
         return context.answer(&planned);
     }
-    if !context.assumes_yes() {
+    let writes = planned.counts.writes();
+    if writes > 0 && !context.assumes_yes() {
         if !can_ask() || context.format() == Format::Json {
             context.answer(&planned)?;
             return Err(Failure::usage("confirmation is required; nothing was changed")
                 .hint(format!("to apply these changes, use --rev {revision} --yes")));
         }
-        let question =
-            format!("Revert {} to revision {revision}?", keys_in_words(planned.writes()));
+        let question = format!("Revert {} to revision {revision}?", keys_in_words(writes));
         ask(&question, "nothing was changed").await?;
     }
-    let done = Summary { counts: [0; 4], is_done: true, ..planned };
-    let done = apply(context, &mut plan, done).await?;
+    let done = Summary { counts: Counts::default(), is_done: true, ..planned };
+    let done = apply(context, &mut plan, ttl, done).await?;
     context.confirm(&done)?;
-    match done.conflicts {
-        0 => Ok(()),
-        count => Err(Failure::new(
-            Exit::ConditionFailed,
-            format!("did not revert {} that changed after the preview", keys_in_words(count)),
-        )
-        .hint(format!("to see what remains, run the command again with --rev {revision}"))),
+    check_complete(&done)
+}
+
+/// Fails if a key still lacks its earlier state.
+fn check_complete(Summary { revision, counts, conflicts, .. }: &Summary) -> Result<(), Failure> {
+    let again = format!("run the command again with --rev {revision}");
+    let causes = [
+        (*conflicts, "that changed after the preview", format!("to see what remains, {again}")),
+        (
+            counts.of(Action::SkipEndedLease),
+            "whose lease has ended",
+            format!("to restore such keys with a new lease, {again} --ttl DURATION"),
+        ),
+        (
+            counts.of(Action::SkipLiveLease),
+            "that a live lease owns",
+            format!("to replace such a key, delete it, and {again}"),
+        ),
+    ];
+    let (parts, hints): (Vec<_>, Vec<_>) = (causes.into_iter().filter(|(count, ..)| *count > 0))
+        .map(|(count, cause, hint)| (format!("{} {cause}", keys_in_words(count)), hint))
+        .unzip();
+    if parts.is_empty() {
+        return Ok(());
     }
+    let text = format!("did not revert {}", parts.join(", and "));
+    Err(hints.into_iter().fold(Failure::new(Exit::ConditionFailed, text), Failure::hint))
 }
 
 /// Reports an earlier state that is unlikely to be the wanted one.
@@ -74,7 +97,7 @@ fn check_earlier(
     earlier: &mut Spool,
 ) -> Result<(), Failure> {
     match (&filter.namespace, &filter.keys) {
-        _ if earlier.counts != [0; 4] => {}
+        _ if earlier.counts.total() > 0 => {}
         (Some(name), _) => {
             let text = format!("the namespace {name} had no keys at revision {revision}");
             return Err(Failure::new(Exit::NotFound, text).hint("check its name and the revision"));
@@ -102,12 +125,13 @@ fn check_earlier(
 async fn apply(
     context: &CommandContext,
     plan: &mut Spool,
+    ttl: Option<Duration>,
     mut done: Summary,
 ) -> Result<Summary, Failure> {
     let revision = done.revision;
     let writes = stream::iter(plan.steps()?).map(async |step| {
         let step = step?;
-        let result = write(context.client(), &step).await;
+        let result = write(context.client(), &step, ttl).await;
         Ok::<_, Failure>((step, result))
     });
     let mut results = writes.buffer_unordered(WRITES_IN_FLIGHT);
@@ -123,7 +147,7 @@ async fn apply(
                 continue;
             }
             Err(error) if error.kind() == ErrorKind::LeaseLost && context.fences().is_empty() => {
-                action = Action::Skip;
+                action = Action::SkipEndedLease;
             }
             // A value that is too large for this protocol must not block the other keys.
             Err(error) if error.http_status() == 413 => {
@@ -133,13 +157,13 @@ async fn apply(
             }
             Err(error) => {
                 return Err(Failure::from(error)
-                    .detail(format!("at least {} reverted", keys_in_words(done.writes())))
+                    .detail(format!("at least {} reverted", keys_in_words(done.counts.writes())))
                     .hint(format!(
                         "to revert the rest, run the command again with --rev {revision}"
                     )));
             }
         }
-        done.counts.get_mut(action as usize).into_iter().for_each(|count| *count += 1);
+        done.counts.add(action);
     }
     match first_failure {
         Some(failure) => context.confirm(&done).and(Err(failure)),
@@ -147,14 +171,20 @@ async fn apply(
     }
 }
 
-async fn write(client: &Client, step: &Step) -> Result<(), Error> {
+/// `ttl` replaces a lease that has ended.
+async fn write(client: &Client, step: &Step, ttl: Option<Duration>) -> Result<(), Error> {
     let Step { action, key, value, lease, seen } = step;
     let set = || client.set(key, value).if_revision(*seen);
     match (action, lease) {
-        (Action::Skip, _) => Ok(()),
         (Action::Delete, _) => client.delete(key).if_revision(*seen).await.map(drop),
-        (_, Some(id)) => set().lease(*id).await.map(drop),
-        (_, None) => set().await.map(drop),
+        (Action::Create | Action::Change, None) => set().await.map(drop),
+        (Action::Create | Action::Change, Some(id)) => match (set().lease(*id).await, ttl) {
+            (Err(error), Some(ttl)) if error.kind() == ErrorKind::LeaseLost => {
+                set().ttl(ttl).await.map(drop)
+            }
+            (result, _) => result.map(drop),
+        },
+        _ => Ok(()),
     }
 }
 
@@ -165,44 +195,44 @@ impl Answer for Step {
             Action::Create => writeln!(out, "+ {key}"),
             Action::Change => writeln!(out, "~ {key}"),
             Action::Delete => writeln!(out, "- {key}"),
-            Action::Skip => writeln!(out, "! {key} (its lease has ended)"),
+            Action::SkipEndedLease => writeln!(out, "! {key} (its lease has ended)"),
+            Action::SkipLiveLease => writeln!(out, "! {key} (a live lease owns it)"),
+            Action::SkipNewLease => writeln!(out, "! {key} (it is new, and has a live lease)"),
+            Action::SkipLock => writeln!(out, "! {key} (it belongs to a lock)"),
         }
     }
 
     fn json(&self) -> Value {
-        let action = match self.action {
-            Action::Create => "create",
-            Action::Change => "change",
-            Action::Delete => "delete",
-            Action::Skip => "skip",
+        let (action, reason) = match self.action {
+            Action::Create => ("create", None),
+            Action::Change => ("change", None),
+            Action::Delete => ("delete", None),
+            Action::SkipEndedLease => ("skip", Some("ended_lease")),
+            Action::SkipLiveLease => ("skip", Some("live_lease")),
+            Action::SkipNewLease => ("skip", Some("new_lease")),
+            Action::SkipLock => ("skip", Some("lock")),
         };
         let mut fields = serde_json::Map::from_iter([("action".to_owned(), json!(action))]);
         json_key(&mut fields, &self.key);
+        fields.extend(reason.map(|it| ("reason".to_owned(), json!(it))));
         fields.into()
     }
 }
 
 struct Summary {
     revision: Revision,
-    /// The number of keys with each action.
-    counts: [u64; 4],
+    counts: Counts,
     conflicts: u64,
     is_done: bool,
     /// The steps, if they are printed as a part of one JSON document.
     changes: Vec<Value>,
 }
 
-impl Summary {
-    fn writes(&self) -> u64 {
-        let [created, changed, deleted, _] = self.counts;
-        created + changed + deleted
-    }
-}
-
 impl Answer for Summary {
     fn text(&self, out: &mut dyn Write) -> io::Result<()> {
-        let Summary { revision, counts: [created, changed, deleted, skipped], is_done, .. } = self;
-        if self.counts == [0; 4] && !is_done {
+        let Summary { revision, counts, is_done, .. } = self;
+        let [created, changed, deleted, skipped] = counts.summary();
+        if counts.total() == 0 && !is_done {
             return writeln!(out, "no key differs from revision {revision}");
         }
         let verb = if *is_done { "reverted" } else { "would revert" };
@@ -222,7 +252,7 @@ impl Answer for Summary {
     }
 
     fn json_lines(&self) -> Vec<Value> {
-        let [created, changed, deleted, skipped] = self.counts;
+        let [created, changed, deleted, skipped] = self.counts.summary();
         vec![json!({
             "revision": self.revision.0,
             "applied": self.is_done,

@@ -19,8 +19,6 @@ use crate::local_time;
 use crate::requests::Selection;
 use crate::snapshot::{Console, hex};
 
-const OTHER_CLUSTER: &str = "the archive belongs to another cluster, or to one before a restore";
-
 fn creation(key: Bytes, value: Bytes, lease: Option<LeaseId>) -> Step {
     Step { action: Action::Create, key, value, lease, seen: Revision(0) }
 }
@@ -49,7 +47,7 @@ async fn next(stream: &mut ListStream, filter: &KeyFilter) -> Result<Option<KeyV
 pub(super) async fn earlier_keys(
     context: &CommandContext,
     filter: KeyFilter,
-    RevertArgs { rev, time, from, storage, identities, .. }: RevertArgs,
+    RevertArgs { rev, time, from, storage, identities, other_cluster, .. }: RevertArgs,
 ) -> Result<(Spool, Revision), Failure> {
     let mut spool = Spool::new()?;
     let Some(archive) = from else {
@@ -69,17 +67,14 @@ pub(super) async fn earlier_keys(
     };
     let target = Target::new(rev, time);
     let console = Console::from(context);
-    // Only root can learn the ID in this way.
-    let page = context.client().cluster().feed(u64::MAX, u64::MAX).await.ok();
+    let own_id = if other_cluster { None } else { Some(cluster_id(context).await?) };
+    let check = move |id: &str| own_id.map_or(Ok(()), |own| check_cluster(id, &own));
     let failed = |text: String| Failure::new(Exit::Unexpected, text);
     let read = spawn_blocking(move || {
         let scratch = std::env::temp_dir();
-        let (replay, moment, cluster_id) =
-            restore((&archive, &storage), &identities, target, (&scratch, &console))?;
+        let (replay, moment) =
+            restore(((&archive, &storage), &identities), target, (&scratch, &console), check)?;
         console.note(&format!("read {} from the archive", local_time::describe(moment)));
-        if page.is_some_and(|page| hex(&page.cluster_id) != cluster_id) {
-            console.warn(OTHER_CLUSTER);
-        }
         let view = replay.store().view();
         let scanned = view.scan_records(&filter.keys.to_range(), Order::Ascending);
         for record in scanned.filter(|it| filter.contains(it.key)).filter_map(|it| it.record) {
@@ -90,6 +85,22 @@ pub(super) async fn earlier_keys(
         Ok((spool, moment.revision))
     });
     read.await.map_err(|error| failed(error.to_string()))?
+}
+
+async fn cluster_id(context: &CommandContext) -> Result<String, Failure> {
+    let status = context.client().cluster().status().await;
+    let id = status.reports().find_map(|report| report.cluster_id);
+    Ok(hex(&id.ok_or_else(|| status.without_answer())?))
+}
+
+fn check_cluster(archived: &str, own: &str) -> Result<(), Failure> {
+    if archived == own {
+        return Ok(());
+    }
+    Err(Failure::new(Exit::Refused, "the archive belongs to another cluster; nothing was changed")
+        .detail(format!("it has the ID {}", archived.escape_debug()))
+        .detail(format!("this cluster has the ID {own}; a restore creates a new ID"))
+        .hint("check --from and the endpoints; to use this archive anyway, add --other-cluster"))
 }
 
 /// Returns the steps that turn the current keys into the earlier ones.
@@ -111,37 +122,59 @@ pub(super) async fn plan(
         if new.is_some() {
             now = next(&mut current, filter).await?;
         }
-        let step = match (old, new) {
-            (Some(old), Some(new)) if (&old.value, old.lease) == (&new.value, new.lease) => {
-                continue;
-            }
-            (Some(old), Some(new)) => {
-                Step { action: Action::Change, seen: new.mod_revision, ..old }
-            }
-            (Some(old), None) => old,
-            (None, new) => {
-                let seen = new.map_or(Revision(0), |it| it.mod_revision);
-                Step { action: Action::Delete, seen, ..creation(key, Bytes::new(), None) }
-            }
-        };
-        differences.push(&step)?;
+        step_between(old, new).iter().try_for_each(|step| differences.push(step))?;
     }
-    skip_ended_leases(context, differences).await
+    Ok(differences)
+}
+
+/// Returns what happens to a key, or `None` if it has not changed.
+fn step_between(old: Option<Step>, new: Option<KeyValue>) -> Option<Step> {
+    let Some(new) = new else {
+        // The holder of a lock is fenced by the revision that created its key.
+        let action = if is_of_lock(old.as_ref()?) { Action::SkipLock } else { Action::Create };
+        return Some(Step { action, ..old? });
+    };
+    let (seen, is_leased) = (new.mod_revision, new.lease.is_some());
+    let Some(old) = old else {
+        let step = creation(new.key, Bytes::new(), new.lease);
+        let action = match is_leased {
+            true if is_of_lock(&step) => Action::SkipLock,
+            true => Action::SkipNewLease,
+            false => Action::Delete,
+        };
+        return Some(Step { action, seen, ..step });
+    };
+    let action = match (old.lease.is_some(), is_leased) {
+        (was_leased, _) if was_leased == is_leased && old.value == new.value => return None,
+        (true, true) if is_of_lock(&old) => Action::SkipLock,
+        (true, true) => Action::SkipLiveLease,
+        // A permanent key that has got a lease would be lost with that lease.
+        _ => Action::Change,
+    };
+    Some(Step { action, seen, ..old })
+}
+
+/// The key of a contender is `NAME/LEASE`.
+fn is_of_lock(step: &Step) -> bool {
+    step.lease.is_some_and(|id| step.key.ends_with(format!("/{id}").as_bytes()))
 }
 
 /// This is a pass of its own, because a server ends a scan that is not read for long.
-async fn skip_ended_leases(context: &CommandContext, mut steps: Spool) -> Result<Spool, Failure> {
+pub(super) async fn skip_ended_leases(
+    context: &CommandContext,
+    mut steps: Spool,
+) -> Result<Spool, Failure> {
     let (mut plan, mut has_ended) = (Spool::new()?, BTreeMap::new());
     for step in steps.steps()? {
         let mut step = step?;
-        if let Some(id) = step.lease {
+        if let (Action::Create | Action::Change, Some(id)) = (step.action, step.lease) {
             if let Entry::Vacant(unknown) = has_ended.entry(id) {
                 // Any other error may only mean that this user cannot list the keys of the lease.
                 let error = context.client().lease_info(id).await.err();
                 unknown.insert(error.is_some_and(|it| it.kind() == ErrorKind::LeaseLost));
             }
             if has_ended.get(&id) == Some(&true) {
-                step.action = Action::Skip;
+                step.action = Action::SkipEndedLease;
             }
         }
         plan.push(&step)?;

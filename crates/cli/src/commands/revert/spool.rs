@@ -16,12 +16,53 @@ pub(super) enum Action {
     Change,
     Delete,
     /// Its earlier version had a lease that has ended, and would never expire without one.
-    Skip,
+    SkipEndedLease,
+    /// It had another value with a lease, and the holder of a live lease owns it now.
+    SkipLiveLease,
+    /// It was created since, and goes away with its lease.
+    SkipNewLease,
+    /// It is a place in the queue of a lock, which only its contender may take or leave.
+    SkipLock,
 }
 
 impl Action {
-    pub(super) const ALL: [Action; 4] =
-        [Action::Create, Action::Change, Action::Delete, Action::Skip];
+    const ALL: [Action; 7] = [
+        Action::Create,
+        Action::Change,
+        Action::Delete,
+        Action::SkipEndedLease,
+        Action::SkipLiveLease,
+        Action::SkipNewLease,
+        Action::SkipLock,
+    ];
+}
+
+/// The number of keys with each action.
+#[derive(Clone, Copy, Default)]
+pub(super) struct Counts([u64; Action::ALL.len()]);
+
+impl Counts {
+    pub(super) fn add(&mut self, action: Action) {
+        self.0.get_mut(action as usize).into_iter().for_each(|count| *count += 1);
+    }
+
+    pub(super) fn of(self, action: Action) -> u64 {
+        self.0.get(action as usize).copied().unwrap_or(0)
+    }
+
+    pub(super) fn total(self) -> u64 {
+        self.0.iter().sum()
+    }
+
+    pub(super) fn writes(self) -> u64 {
+        self.of(Action::Create) + self.of(Action::Change) + self.of(Action::Delete)
+    }
+
+    /// The keys that are created, changed, deleted and skipped.
+    pub(super) fn summary(self) -> [u64; 4] {
+        let [created, changed, deleted, ..] = self.0;
+        [created, changed, deleted, self.total() - self.writes()]
+    }
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -36,8 +77,7 @@ pub(super) struct Step {
 
 pub(super) struct Spool {
     file: BufWriter<File>,
-    /// The number of steps with each action.
-    pub(super) counts: [u64; 4],
+    pub(super) counts: Counts,
 }
 
 fn failed(error: io::Error) -> Failure {
@@ -47,12 +87,13 @@ fn failed(error: io::Error) -> Failure {
 
 impl Spool {
     pub(super) fn new() -> Result<Spool, Failure> {
-        Ok(Spool { file: BufWriter::new(tempfile::tempfile().map_err(failed)?), counts: [0; 4] })
+        let file = BufWriter::new(tempfile::tempfile().map_err(failed)?);
+        Ok(Spool { file, counts: Counts::default() })
     }
 
     pub(super) fn push(&mut self, step: &Step) -> Result<(), Failure> {
         let Step { action, key, value, lease, seen } = step;
-        self.counts.get_mut(*action as usize).into_iter().for_each(|count| *count += 1);
+        self.counts.add(*action);
         let lease = lease.map_or(0, LeaseId::get);
         let words = [*action as u64, lease, seen.0, key.len() as u64, value.len() as u64];
         let pieces = [words.map(u64::to_le_bytes).as_flattened(), key, value].concat();
@@ -65,7 +106,7 @@ impl Spool {
     ) -> Result<impl Iterator<Item = Result<Step, Failure>> + use<'_>, Failure> {
         self.file.rewind().map_err(failed)?;
         let mut input = BufReader::new(self.file.get_ref());
-        Ok((0..self.counts.iter().sum::<u64>()).map(move |_| read(&mut input).map_err(failed)))
+        Ok((0..self.counts.total()).map(move |_| read(&mut input).map_err(failed)))
     }
 }
 
