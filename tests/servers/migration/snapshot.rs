@@ -238,12 +238,27 @@ fn the_members_of_the_initial_cluster_join_with_the_printed_commands() {
 }
 
 #[test]
-fn with_the_options_of_etcdutl_the_revision_continues() {
+fn no_restore_reuses_revisions_by_default() {
+    for snapshot in [OLD, RELEASED] {
+        let site = Site::with(snapshot);
+        let all = ["--id s1 --addr 127.0.0.1:1", "--data-dir d", "--name m --mark-compacted"];
+        let mut earlier = 1_000_000_000;
+        for options in all {
+            let revision =
+                site.restore(&format!("{options} --force"))["revision"].as_u64().unwrap();
+            assert!(revision > earlier, "{options}: {revision}");
+            earlier = revision;
+        }
+    }
+}
+
+#[test]
+fn with_a_bump_of_zero_the_revision_continues() {
     let site = Site::with(OLD);
     // The first round restores etcd's snapshot, and the others a backup in each format.
     for (saved, address) in (53..).zip(free_addresses(3)) {
         let options = format!("--name m --data-dir {saved} --initial-cluster m=http://{address}");
-        let report = site.restore(&options);
+        let report = site.restore(&format!("{options} --bump-revision 0"));
         assert_eq!(report["revision"], saved);
         let _server = site.start(&report["start"]);
         let kvctl = |arguments: &str| site.sh(&format!("kvctl -e {address} {ROOT} {arguments}"));

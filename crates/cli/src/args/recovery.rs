@@ -179,7 +179,11 @@ Use --id for a server that starts with `kvctl serve`, and etcdutl's options for 
 with etcd's flags. Their values must match those flags.
 
 From an etcd snapshot, keys keep their revisions, versions and leases, and users keep their roles
-and passwords. The history is kept only with etcdutl's options, and if the revision stays the same.
+and passwords.
+
+The revision jumps ahead, so that no revision or fencing token of the old cluster is used again,
+and earlier revisions read as compacted. With etcdutl's options, --bump-revision N sets the jump
+instead, as in etcd. `--bump-revision 0` keeps the revision, and the history of an etcd snapshot.
 
 The command first contacts the configured servers, and fails if one belongs to a cluster with the
 same name. If a restore is interrupted, run it again. See `kvctl help backup`.")]
@@ -236,7 +240,7 @@ pub(crate) struct EtcdutlArgs {
     /// Token of the cluster, instead of --cluster [default: etcd-cluster]
     #[arg(long, value_name = "TOKEN", conflicts_with = "cluster", help_heading = ETCDUTL)]
     pub(crate) initial_cluster_token: Option<String>,
-    /// Raise the revision by N; with --id or --min-revision, by at least N
+    /// Raise the revision by N instead of by the clock; with --id or --min-revision, by at least N
     #[arg(long, value_name = "N", help_heading = ETCDUTL)]
     pub(crate) bump_revision: Option<u64>,
     /// Drop the history, so that earlier revisions read as compacted

@@ -173,9 +173,10 @@ fn write(
     let plan = RestorePlan {
         first: target.first.clone(),
         reserved: reserved.collect(),
-        revision: match (&target.etcd_flags, args.min_revision) {
-            (Some(_), None) => FirstRevision::Bump(bump.unwrap_or(0)),
-            (_, minimum) => FirstRevision::Clock(minimum.max(bumped)),
+        // Only an explicit `--bump-revision` has etcdutl's meaning, which may reuse revisions.
+        revision: match (&target.etcd_flags, args.etcd.bump_revision, args.min_revision) {
+            (Some(_), Some(bump), None) => FirstRevision::Bump(bump),
+            (_, _, minimum) => FirstRevision::Clock(minimum.max(bumped)),
         },
     };
     let config = &target.config;

@@ -81,9 +81,7 @@ impl Answer for RestoreReport {
         writeln!(out, "restored  {} into {}", self.file.display(), data.display())?;
         writeln!(out, "keys      {}", self.saved.keys)?;
         match gap {
-            0 => {
-                writeln!(out, "revision  {saved}, as saved; --bump-revision skips lost revisions")?
-            }
+            0 => writeln!(out, "revision  {saved}, as saved; later revisions will be used again")?,
             _ => writeln!(out, "revision  {}, raised from the saved {saved}", saved + gap)?,
         }
         writeln!(out, "cluster   {cluster}, with the new id {cluster_id}")?;
