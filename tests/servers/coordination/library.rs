@@ -75,6 +75,25 @@ async fn candidates_lead_in_their_order_and_a_former_leader_cannot_write() {
 }
 
 #[tokio::test]
+async fn an_observer_takes_no_other_key_for_the_leader() {
+    let cluster = started(1);
+    let kv = cluster.client_at("s1");
+    let leader = async || within(kv.observe("e").await.unwrap().changed()).await.unwrap();
+    for set in [kv.set("e/config", "x"), kv.set("e/17", "x"), kv.set("e/cache", "x").ttl(HOUR)] {
+        set.await.unwrap();
+        assert_eq!(leader().await, None);
+        kv.delete_prefix("e/").await.unwrap();
+    }
+    let nested = kv.campaign("e/nested", "x").ttl(HOUR).await.unwrap();
+    let (candidate, _) = waiting(&kv, "a").await;
+    assert_eq!(leader().await, None);
+    nested.release().await.unwrap();
+    let _guard = within(candidate).await.unwrap();
+    kv.set("e/config", "x").await.unwrap();
+    assert_eq!(leader().await.unwrap().value, "a");
+}
+
+#[tokio::test]
 async fn a_waiter_whose_key_has_gone_joins_the_queue_again() {
     let cluster = started(1);
     let kv = cluster.client_at("s1");

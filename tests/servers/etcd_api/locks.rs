@@ -64,7 +64,7 @@ async fn native_candidates_and_those_of_etcds_api_take_turns() {
     let mut observed = || observer.next().unwrap()["result"]["kv"]["value"].take();
     assert_eq!(observed(), base64("native"));
 
-    let waiting = contend(gateway, "/v3/election/campaign", 1, 2);
+    let waiting = contend(gateway, "/v3/election/campaign", 1 << 62, 2);
     first.proclaim("still native").await.unwrap();
     assert_eq!(observed(), base64("still native"));
     first.release().await.unwrap();

@@ -3,6 +3,7 @@
 use crate::api::client::Client;
 use crate::api::error::{Error, ErrorKind};
 use crate::api::history::ChangeKind;
+use crate::api::holder::lease_of_lock_key;
 use crate::api::read::KeyValue;
 use crate::api::watch::{Watch, Watcher};
 use crate::store::Keys;
@@ -57,7 +58,8 @@ impl Observer {
     }
 
     /// Returns the leader's key, or `None` if there is no leader. The key's `create_revision` is
-    /// the leader's fencing token.
+    /// the leader's fencing token. There is no leader while the oldest key under `NAME/` is not a
+    /// candidate's, because all candidates wait behind that key.
     ///
     /// The first call returns the current leader. Later calls wait until the leader or its value
     /// changes, and keep waiting while the cluster is unreachable. This method is cancel safe.
@@ -85,14 +87,22 @@ impl Observer {
                     ChangeKind::Delete => self.candidates.remove(&change.entry.key),
                 };
             }
-            // A key without a lease counts too, because all later candidates wait behind it.
-            let leader = self.candidates.values().min_by_key(|entry| entry.create_revision);
+            let oldest = self.candidates.values().min_by_key(|entry| entry.create_revision);
+            let leader = oldest.filter(|entry| is_candidate(&self.prefix, entry));
             if !self.has_reported || leader != self.leader.as_ref() {
                 (self.leader, self.has_reported) = (leader.cloned(), true);
                 return Ok(self.leader.clone());
             }
         }
     }
+}
+
+/// A candidate's key is named after its lease. A plain put can take the key off that lease.
+fn is_candidate(prefix: &[u8], entry: &KeyValue) -> bool {
+    let Some(id) = entry.lease.or_else(|| lease_of_lock_key(&entry.key)) else { return false };
+    // etcd's lease IDs are signed.
+    let signed = format!("-{:x}", id.get().wrapping_neg());
+    [id.to_string(), signed].iter().any(|it| entry.key.strip_prefix(prefix) == Some(it.as_bytes()))
 }
 
 /// Notices of progress tell when an outage is over.
