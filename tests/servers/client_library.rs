@@ -10,7 +10,7 @@ use kvstore::blocking::{Wait, block_on};
 use kvstore::config::Config;
 use kvstore::server::{self, Event, Exposure, ServeOptions};
 use kvstore::testing::Cluster;
-use kvstore::{Client, Error, ErrorKind, Fence, Op, RequestId, Revision};
+use kvstore::{Client, Cursor, Error, ErrorKind, Fence, Op, RequestId, Revision};
 use tokio::runtime::{Builder, Runtime};
 use verify::cluster::{Listener, eventually};
 
@@ -223,6 +223,78 @@ async fn a_retry_of_a_completed_write_returns_the_original_result_after_other_wr
     }
     assert_eq!(kv.get("t").await.unwrap().unwrap().version, 1);
     assert_eq!(kind(kv.set("a", "3").request_id(ids[1]).await), ErrorKind::Refused);
+}
+
+#[tokio::test]
+async fn a_forged_cursor_reads_only_what_its_list_allows() {
+    let cluster = Cluster::start(1).unwrap();
+    let kv = cluster.client();
+    for key in ["admin/a", "admin/b", "users/a", "users/b", "users/c", "vault/a"] {
+        kv.set(key, "secret").await.unwrap();
+    }
+    let as_text = async |list: kvstore::List| -> Cursor {
+        list.stream().await.unwrap().cursor().to_string().parse().unwrap()
+    };
+    let users = || kv.list("users/").limit(2).keys_only();
+    let other = as_text(kv.list("admin/")).await;
+    for list in [kv.list_from(&other), users().resume(&other)] {
+        assert_eq!(kind(list.clone().await), ErrorKind::Usage);
+        assert_eq!(kind(list.clone().stream().await), ErrorKind::Usage);
+        assert_eq!(kind(list.count().await), ErrorKind::Usage);
+    }
+    assert_eq!(kv.list_from(&other.trusted()).await.unwrap().entries.len(), 2);
+
+    for (forged, expected) in [
+        (kv.list("users/").after("a"), ["users/a", "users/b"]),
+        (kv.list("users/").after("z").descending(), ["users/c", "users/b"]),
+    ] {
+        let page = users().resume(&as_text(forged).await).await.unwrap();
+        assert_eq!(Vec::from_iter(page.iter().map(|it| it.key.clone())), expected);
+        assert!(page.iter().all(|it| it.value.is_empty()));
+        kv.set("users/b", "later").await.unwrap();
+        let cursor = page.cursor.unwrap().to_string().parse().unwrap();
+        let last = users().resume(&cursor).await.unwrap();
+        assert_eq!((last.entries.len(), last.revision), (1, page.revision));
+    }
+}
+
+#[tokio::test]
+async fn a_retried_write_succeeds_after_its_revision_was_compacted() {
+    let cluster = Cluster::start(1).unwrap();
+    let kv = cluster.client();
+    let lock = kv.lock("lock").ttl(HOUR).await.unwrap();
+    for key in ["single", "many/a", "many/b"] {
+        kv.set(key, "1").await.unwrap();
+    }
+    let mut ids = Vec::new();
+    for _ in 0..6 {
+        ids.push(kv.request_id().await.unwrap());
+    }
+    let fenced = lock.client();
+    let sets = [
+        kv.set("stays", "1").ttl(HOUR).request_id(ids[0]),
+        fenced.set("changes", "1").request_id(ids[1]),
+    ];
+    let deletes =
+        [fenced.delete("single").request_id(ids[2]), fenced.delete("missing").request_id(ids[3])];
+    let delete_many = fenced.delete_prefix("many/").request_id(ids[4]);
+    let conflict = fenced.set("stays", "2").if_absent().request_id(ids[5]);
+    let run = async || {
+        let written = [sets[0].clone().await.unwrap(), sets[1].clone().await.unwrap()];
+        let deleted = [deletes[0].clone().await.unwrap(), deletes[1].clone().await.unwrap()];
+        let found = conflict.clone().await.unwrap_err().found_revision();
+        (written, deleted, delete_many.clone().await.unwrap(), found)
+    };
+    let (written, deleted, many, found) = run().await;
+    kv.set("changes", "2").await.unwrap();
+    kv.compact(kv.set("later", "").await.unwrap().revision).await.unwrap();
+
+    let (written_again, deleted_again, many_again, found_again) = run().await;
+    assert_eq!((&written_again[0], deleted_again, found_again), (&written[0], deleted, found));
+    let changed = &written_again[1];
+    assert_eq!((changed.revision, changed.is_complete), (written[1].revision, false));
+    assert_eq!((many_again.revision, many_again.is_complete), (many.revision, false));
+    assert_eq!(kv.get("changes").await.unwrap().unwrap().value, "2");
 }
 
 #[tokio::test]

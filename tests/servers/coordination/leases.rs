@@ -73,9 +73,10 @@ fn a_set_with_a_ttl_is_done_once_however_late_it_is_repeated() {
     let cluster = started(1);
     let id = cluster.client_at("s1").request_id().wait().unwrap();
     let set = format!("kvctl set a 1 --if-absent --ttl 1h --request {id}");
-    assert_eq!(output(&cluster, &set), output(&cluster, &set));
+    let first = output(&cluster, &set);
+    assert_eq!(output(&cluster, &set), first);
     output(&cluster, "kvctl compact $(kvctl set b 1 -o value)");
-    cluster.sh(&set).expect_text(0, "committed at revision 2");
+    assert_eq!(output(&cluster, &set), first);
     assert_eq!(output(&cluster, "kvctl lease list -o value | wc -l"), "1");
 }
 

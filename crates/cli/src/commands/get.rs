@@ -84,7 +84,10 @@ pub(crate) async fn get(context: &CommandContext, args: GetArgs) -> Result<(), F
             }
             (Selection::Other, client.list_range(from..to))
         }
-        _ if let Some(cursor) = &args.cursor => (Selection::Cursor, client.list_from(cursor)),
+        _ if let Some(cursor) = &args.cursor => {
+            // The user could name any keys on the command line too.
+            (Selection::Cursor, client.list_from(&cursor.clone().trusted()))
+        }
         (None, None, _) => return Err(Failure::usage("get requires a key, --prefix or --range")),
     };
     list = args.at.apply(list);

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use kvstore::store::command::CommandLimits;
-use kvstore::{Deleted, Error, ErrorKind, RequestId, Revision, Set, Written};
+use kvstore::{Deleted, RequestId, Revision, Set, Written};
 use serde_json::{Map, Value, json};
 
 use super::TypedCommand;
@@ -58,7 +58,8 @@ impl WriteAnswer {
     }
 
     pub(super) fn deleted_keys(deleted: Deleted) -> WriteAnswer {
-        let sentence = format!("{} deleted", keys_in_words(deleted.keys));
+        let bound = if deleted.is_complete { "" } else { "at least " };
+        let sentence = format!("{bound}{} deleted", keys_in_words(deleted.keys));
         WriteAnswer { sentence, key: None, result: WriteResult::Deleted(deleted) }
     }
 }
@@ -75,6 +76,9 @@ impl Answer for WriteAnswer {
         }
         object.insert("revision".to_owned(), json!(self.result.revision().0));
         match &self.result {
+            // A script must not take a placeholder for a result.
+            WriteResult::Written(Written { is_complete: false, .. })
+            | WriteResult::Deleted(Deleted { is_complete: false, .. }) => {}
             WriteResult::Written(written) => {
                 object.insert("create_revision".to_owned(), json!(written.create_revision.0));
                 object.insert("mod_revision".to_owned(), json!(written.revision.0));
@@ -153,35 +157,13 @@ async fn put(
         _ => set,
     };
     let selection = Selection::Key(key.clone());
-    let Some(written) = send(context, &selection, set, |it| it.revision).await? else {
-        return Ok(());
-    };
+    let written = context.write(&selection, set, |it| it.revision).await?;
     context.on_acknowledgement();
     context.confirm(&WriteAnswer::set(key.clone(), value, written.clone()))?;
     if written.version > 1 && written.lease.is_none() && !context.is_quiet() {
         note_former_lease(context, &key, written.revision).await;
     }
     Ok(())
-}
-
-/// Sends a write. `None` if it is done, and no more is known: it had a lease or a fence, and was
-/// repeated after its revision had left the history.
-async fn send<T>(
-    context: &CommandContext,
-    selection: &Selection,
-    call: impl IntoFuture<Output = Result<T, Error>>,
-    revision_of: fn(&T) -> Revision,
-) -> Result<Option<T>, Failure> {
-    let call = async {
-        match call.await {
-            Err(error) if !error.nothing_happened() && error.kind() != ErrorKind::Unknown => {
-                context.notice(&error.to_string(), &json!({ "warning": error.to_string() }));
-                Ok(None)
-            }
-            result => result.map(Some),
-        }
-    };
-    context.write(selection, call, |done| done.as_ref().map(revision_of).unwrap_or_default()).await
 }
 
 /// Says so if the write at this revision has taken a key off its lease. The reply to a plain set
@@ -225,9 +207,7 @@ async fn del_key(
         delete = delete.request_id(request);
     }
     let selection = Selection::Key(key.clone());
-    let Some(deleted) = send(context, &selection, delete, |it| it.revision).await? else {
-        return Ok(());
-    };
+    let deleted = context.write(&selection, delete, |it| it.revision).await?;
     if deleted.keys == 0 {
         let sentence = format!("there is no key `{}`", output::visible_short(&key));
         return Err(Failure::new(Exit::NotFound, sentence).detail("nothing was deleted"));
@@ -259,9 +239,7 @@ async fn del_prefix(
     if let Some(request) = request {
         delete = delete.request_id(request);
     }
-    let Some(deleted) = send(context, &selection, delete, |it| it.revision).await? else {
-        return Ok(());
-    };
+    let deleted = context.write(&selection, delete, |it| it.revision).await?;
     if deleted.keys > 0 {
         warn_if_oversized(context, deleted.revision).await;
     }

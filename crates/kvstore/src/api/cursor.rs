@@ -14,22 +14,41 @@ const VERSION: u8 = 1;
 
 /// A position in a paginated list: its range, order, page size, revision and last key read.
 ///
-/// [`Client::list_from`](crate::Client::list_from) continues the list through any server of the
-/// same cluster, until the revision is compacted. Servers keep no state for a cursor.
+/// It is valid on every server of the same cluster, until the revision is compacted. Servers keep
+/// no state for a cursor.
 ///
-/// A cursor converts to and from hexadecimal text with `to_string` and `parse`. It is neither
-/// encrypted nor signed: a service that accepts cursors from untrusted callers lets them read any
-/// key.
-#[derive(Clone, Debug, PartialEq, Eq)]
+/// A cursor converts to and from hexadecimal text with `to_string` and `parse`. Anyone can forge
+/// such text, so a parsed cursor cannot choose the keys: pass it to
+/// [`List::resume`](crate::List::resume), on the list that it continues.
+#[derive(Clone, Debug)]
 pub struct Cursor {
     pub(super) scan: Scan,
     pub(super) at: PinnedRevision,
+    /// Whether the program has chosen the range, or vouches for it.
+    pub(super) is_trusted: bool,
 }
+
+/// A cursor equals the one that is parsed from its text.
+impl PartialEq for Cursor {
+    fn eq(&self, other: &Cursor) -> bool {
+        (&self.scan, self.at) == (&other.scan, other.at)
+    }
+}
+
+impl Eq for Cursor {}
 
 impl Cursor {
     /// The beginning of a list. Later pages are linearizable unless their caller says otherwise.
     pub(super) fn new(scan: Scan, at: PinnedRevision) -> Cursor {
-        Cursor { scan: Scan { consistency: Consistency::Linearizable, ..scan }, at }
+        let scan = Scan { consistency: Consistency::Linearizable, ..scan };
+        Cursor { scan, at, is_trusted: true }
+    }
+
+    /// Lets [`Client::list_from`](crate::Client::list_from) follow a parsed cursor. Use it only if
+    /// the source of the text may read every key that the client can read.
+    #[must_use]
+    pub fn trusted(self) -> Cursor {
+        Cursor { is_trusted: true, ..self }
     }
 
     /// The same list after this key, if one was read.
@@ -56,7 +75,8 @@ impl Cursor {
         let ScanAt { at, scan } = ScanAt::decode_body(&Bytes::copy_from_slice(body)).ok()?;
         let request::Scan { selection, content, order, limit, after, .. } = *scan;
         let consistency = Consistency::Linearizable;
-        Some(Cursor { scan: Scan { selection, content, order, limit, after, consistency }, at })
+        let scan = Scan { selection, content, order, limit, after, consistency };
+        Some(Cursor { scan, at, is_trusted: false })
     }
 }
 

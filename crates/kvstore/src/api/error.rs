@@ -76,10 +76,8 @@ enum Retryable {
 /// is too large, 409 if a request ID was reused for a different write, and 400 if the key is empty
 /// or the revision is in the future.
 ///
-/// In two cases a write was applied despite the table. An error from
-/// [`TxnResponse::results`](crate::TxnResponse::results) belongs to a committed transaction. A
-/// write with a lease or a fence fails with `Compacted` if it is retried with its request ID after
-/// its revision was compacted.
+/// The table does not apply to an error from [`TxnResponse::results`](crate::TxnResponse::results),
+/// which belongs to a committed transaction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum ErrorKind {

@@ -28,7 +28,7 @@ impl Client {
     /// Unlike [`watch`](Self::watch) and [`history`](Self::history), which treat text as one key,
     /// this call treats it as a prefix: `list("app")` also returns `apple`.
     pub fn list(&self, prefix: impl IntoBytes) -> List {
-        List::prefix(self, prefix.into_bytes())
+        List::new(self, Scan::prefix(prefix.into_bytes()))
     }
 
     /// Reads the keys in a range, such as `"a".."f"` or `"a"..`, and their values, in ascending
@@ -37,7 +37,9 @@ impl Client {
         List::range(self, keys)
     }
 
-    /// Reads the next page of a list, at the revision of its first page.
+    /// Reads the next page of a list, at the revision of its first page. For a cursor that was
+    /// parsed from text, the call fails with [`Usage`](crate::ErrorKind::Usage); use
+    /// [`List::resume`] instead.
     pub fn list_from(&self, cursor: &Cursor) -> List {
         List::from_cursor(self, cursor)
     }
@@ -193,6 +195,8 @@ pub struct List {
     scan: Scan,
     at: Option<PinnedRevision>,
     timeout: Option<Duration>,
+    /// Why the cursor of the list must not be followed.
+    cursor_error: Option<Error>,
 }
 
 /// The result of a [`List`].
@@ -205,8 +209,8 @@ pub struct Page {
     pub revision: Revision,
     /// Whether there are more keys than the limit allowed.
     pub has_more: bool,
-    /// The start of the next page, for [`Client::list_from`]. It is `None` on the last page, with
-    /// a limit of 0, and in transaction results.
+    /// The start of the next page, for [`Client::list_from`] or [`List::resume`]. It is `None` on
+    /// the last page, with a limit of 0, and in transaction results.
     pub cursor: Option<Cursor>,
 }
 
@@ -251,23 +255,36 @@ impl<'a> IntoIterator for &'a Page {
 }
 
 impl List {
-    fn prefix(client: &Client, prefix: Bytes) -> List {
-        List {
-            client: client.transport.clone(),
-            scan: Scan::prefix(prefix),
-            at: None,
-            timeout: None,
-        }
+    fn new(client: &Client, scan: Scan) -> List {
+        List { client: client.transport.clone(), scan, at: None, timeout: None, cursor_error: None }
     }
 
     fn range(client: &Client, range: impl IntoRange) -> List {
         let (from, to) = range.into_range();
-        let scan = Scan::of(Selection::Range { from, to });
-        List { client: client.transport.clone(), scan, at: None, timeout: None }
+        List::new(client, Scan::of(Selection::Range { from, to }))
     }
 
-    fn from_cursor(client: &Client, Cursor { scan, at }: &Cursor) -> List {
-        List { client: client.transport.clone(), scan: scan.clone(), at: Some(*at), timeout: None }
+    fn from_cursor(client: &Client, Cursor { scan, at, is_trusted }: &Cursor) -> List {
+        let problem = "a cursor that was parsed from text can name any key; pass it to \
+                       `List::resume`, as in `client.list(PREFIX).limit(N).resume(&cursor)`";
+        let cursor_error = (!is_trusted).then(|| Error::usage(problem));
+        List { at: Some(*at), cursor_error, ..List::new(client, scan.clone()) }
+    }
+
+    /// Continues at a cursor of the same prefix or range, and otherwise fails with
+    /// [`Usage`](crate::ErrorKind::Usage).
+    ///
+    /// The cursor supplies only the position, the order and the revision. A forged one therefore
+    /// reads no other keys, no more keys than the limit, and no values that the list omits. It can
+    /// name any revision that has not been compacted. If earlier values must stay hidden, paginate
+    /// with [`after`](Self::after).
+    pub fn resume(mut self, Cursor { scan, at, .. }: &Cursor) -> List {
+        if scan.selection != self.scan.selection {
+            let problem = "the cursor is for other keys; start again without it";
+            self.cursor_error = Some(Error::usage(problem));
+        }
+        (self.scan.after, self.scan.order, self.at) = (scan.after.clone(), scan.order, Some(*at));
+        self
     }
 
     /// Returns at most this many keys. Unlike in etcd, 0 does not mean "no limit": it returns an
@@ -327,6 +344,7 @@ impl List {
     /// # Errors
     /// The same errors as when the call is awaited.
     pub async fn stream(self) -> Result<ListStream, Error> {
+        self.cursor_error.map_or(Ok(()), Err)?;
         let inner = self.client.scan_within(self.scan.clone(), self.at, self.timeout).await?;
         Ok(ListStream { rest: Cursor::new(self.scan, inner.pinned()), inner })
     }
@@ -338,6 +356,7 @@ impl IntoFuture for List {
 
     fn into_future(self) -> Self::IntoFuture {
         Box::pin(async move {
+            self.cursor_error.map_or(Ok(()), Err)?;
             let (found, at) =
                 self.client.scan_all(self.scan.clone(), self.at, self.timeout).await?;
             Ok(Page::new(found, Cursor::new(self.scan, at)))
@@ -423,7 +442,8 @@ impl Count {
     /// # Errors
     /// The same errors as when the call is awaited.
     pub async fn with_revision(self) -> Result<AtRevision<u64>, Error> {
-        let List { client, scan, at, timeout } = self.list;
+        let List { client, scan, at, timeout, cursor_error } = self.list;
+        cursor_error.map_or(Ok(()), Err)?;
         let (counted, _) = client.scan_all(scan, at, timeout).await?;
         Ok(AtRevision { found: counted.count, revision: counted.revision })
     }

@@ -17,6 +17,9 @@ pub struct Written {
     pub version: u64,
     /// The lease that the key is attached to.
     pub lease: Option<LeaseId>,
+    /// `false` if only `revision` is known, and the other fields are 0 or `None`. That happens to a
+    /// retry with a lease or a fence, if the key has changed again and the history is compacted.
+    pub is_complete: bool,
 }
 
 /// The result of a [`Delete`](crate::Delete) or a [`DeletePrefix`](crate::DeletePrefix).
@@ -27,6 +30,9 @@ pub struct Deleted {
     pub keys: u64,
     /// The store revision after the delete.
     pub revision: Revision,
+    /// `false` if a fenced [`DeletePrefix`](crate::DeletePrefix) has deleted keys that can no
+    /// longer be counted, because the history is compacted. `keys` is then 1, a lower bound.
+    pub is_complete: bool,
 }
 
 /// What the store has answered, unless it has rejected the request.

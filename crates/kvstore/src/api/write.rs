@@ -3,8 +3,9 @@
 use super::bytes::IntoBytes;
 use super::client::{Client, Pending};
 use super::error::{Error, ErrorKind};
+use super::read::KeyValue;
 use super::results::{Deleted, Written};
-use super::txn::{Compare, Op, OpResult, SetOp, Txn};
+use super::txn::{Compare, Op, OpResult, SetOp, Txn, TxnResponse};
 use crate::client::{RequestId, WriteOptions};
 use crate::store::txn::Relation;
 use crate::store::{
@@ -144,16 +145,19 @@ impl Set {
         let Set { client, set, condition, options } = self;
         let condition = condition.check()?;
         if !matches!(set.lease, Ok(SetLease::None)) || !client.fences.is_empty() {
-            return match as_txn(&client, set.clone().into(), &set.key, condition, options).await? {
-                OpResult::Set(written) => Ok(written),
-                _ => Err(Error::wrong_answer_to_write()),
+            let done = as_txn(&client, set.clone().into(), &set.key, condition, options).await?;
+            return match done.results() {
+                Ok([OpResult::Set(written)]) => Ok(written.clone()),
+                Ok(_) => Err(Error::wrong_answer_to_write()),
+                Err(_) => Ok(written_at(done.revision, current(&client, &set.key).await)),
             };
         }
         let operation = Operation::Set { key: &set.key, value: &set.value, condition };
         let reply = client.transport.write(operation, options).await?;
         match reply.outcome {
             Outcome::Set(KeyState { create_revision, version, .. }) => {
-                Ok(Written { revision: reply.revision, create_revision, version, lease: None })
+                let revision = reply.revision;
+                Ok(Written { revision, create_revision, version, lease: None, is_complete: true })
             }
             _ => Err(refused(reply)),
         }
@@ -220,9 +224,9 @@ impl IntoFuture for Delete {
             let Delete { client, key, condition, options } = self;
             let condition = condition.check()?;
             if !client.fences.is_empty() {
-                return deleted_by_txn(
-                    as_txn(&client, Op::delete(&key), &key, condition, options).await?,
-                );
+                let done = as_txn(&client, Op::delete(&key), &key, condition, options).await?;
+                let (keys, revision) = (done.wrote.into(), done.revision);
+                return Ok(Deleted { keys, revision, is_complete: true });
             }
             let operation = Operation::Delete { key: &key, condition };
             deleted(client.transport.write(operation, options).await?)
@@ -266,9 +270,13 @@ impl IntoFuture for DeletePrefix {
             let DeletePrefix { client, prefix, options } = self;
             if !client.fences.is_empty() {
                 let delete = Op::delete(Keys::prefix(&prefix));
-                return deleted_by_txn(
-                    as_txn(&client, delete, &prefix, Condition::None, options).await?,
-                );
+                let done = as_txn(&client, delete, &prefix, Condition::None, options).await?;
+                let TxnResponse { revision, wrote, .. } = done;
+                return match done.results() {
+                    Ok([OpResult::Delete(deleted)]) => Ok(deleted.clone()),
+                    Ok(_) => Err(Error::wrong_answer_to_write()),
+                    Err(_) => Ok(Deleted { keys: wrote.into(), revision, is_complete: !wrote }),
+                };
             }
             let operation = Operation::DeletePrefix { prefix: &prefix };
             deleted(client.transport.write(operation, options).await?)
@@ -284,7 +292,7 @@ fn as_txn(
     key: &Bytes,
     condition: Condition<'_>,
     options: WriteOptions,
-) -> Pending<OpResult> {
+) -> Pending<TxnResponse> {
     let mut txn = client.txn().then(write);
     txn.options = options;
     let with_else = |txn: Txn| txn.otherwise(Op::get(key).keys_only());
@@ -296,28 +304,38 @@ fn as_txn(
             .when(Compare::exists(key))
             .when(Compare::mod_revision(key, Relation::Equal, Revision(revision))),
     };
+    let (client, key) = (client.clone(), key.clone());
     Box::pin(async move {
         let done = txn.await?;
-        if done.succeeded {
-            return done.into_results()?.pop().ok_or_else(Error::wrong_answer_to_write);
-        }
-        Err(match done.results() {
-            Ok([OpResult::Get(found)]) => {
-                Error::condition_failed(found.as_ref().map(|it| it.mod_revision))
-            }
-            _ => Error::new(ErrorKind::ConditionFailed, "the condition does not hold"),
-        })
+        let found = match done.results() {
+            _ if done.succeeded => return Ok(done),
+            Ok([OpResult::Get(found)]) => found.clone(),
+            _ => current(&client, &key).await,
+        };
+        Err(Error::condition_failed(found.map(|it| it.mod_revision)))
     })
 }
 
-fn deleted_by_txn(result: OpResult) -> Result<Deleted, Error> {
-    let OpResult::Delete(deleted) = result else { return Err(Error::wrong_answer_to_write()) };
-    Ok(deleted)
+/// Reads a key in place of the results of a transaction, which a compaction may have removed. The
+/// outcome of the write is already known, so an error of this read must not replace it.
+async fn current(client: &Client, key: &Bytes) -> Option<KeyValue> {
+    client.get(key).await.ok().flatten()
+}
+
+/// The result of a set that was applied at `revision`, as far as the current key shows it.
+fn written_at(revision: Revision, current: Option<KeyValue>) -> Written {
+    let (create_revision, version, lease) = current
+        .filter(|it| it.mod_revision == revision)
+        .map(|it| (it.create_revision, it.version, it.lease))
+        .unwrap_or_default();
+    Written { revision, create_revision, version, lease, is_complete: version > 0 }
 }
 
 fn deleted(reply: Reply) -> Result<Deleted, Error> {
     match reply.outcome {
-        Outcome::Deleted { keys } => Ok(Deleted { keys, revision: reply.revision }),
+        Outcome::Deleted { keys } => {
+            Ok(Deleted { keys, revision: reply.revision, is_complete: true })
+        }
         _ => Err(refused(reply)),
     }
 }

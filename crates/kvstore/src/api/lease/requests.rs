@@ -27,7 +27,7 @@ pub(super) async fn revoke(
     options: WriteOptions,
 ) -> Result<Deleted, Error> {
     match store_answer(client.act(&Action::Revoke(id), options).await?)? {
-        StoreAnswer::Revoked(revision, keys) => Ok(Deleted { keys, revision }),
+        StoreAnswer::Revoked(revision, keys) => Ok(Deleted { keys, revision, is_complete: true }),
         _ => Err(Error::wrong_answer_to_write()),
     }
 }

@@ -74,6 +74,8 @@ pub struct TxnResponse {
     pub succeeded: bool,
     /// The store revision after the transaction. All its changes have this revision.
     pub revision: Revision,
+    /// Whether the transaction has changed a key.
+    pub(super) wrote: bool,
     results: Result<Vec<OpResult>, Error>,
 }
 
@@ -178,9 +180,9 @@ impl Txn {
             Ok(first) => self.read_results(outcome, first).await,
             Err(rejection) => Err(rejection.into()),
         };
-        let TxnOutcome { revision, branch, .. } = outcome;
+        let TxnOutcome { revision, branch, wrote } = outcome;
         let results = results.map_err(|error| error.after_txn(revision));
-        Ok(TxnResponse { succeeded: branch == Branch::Then, revision, results })
+        Ok(TxnResponse { succeeded: branch == Branch::Then, revision, wrote, results })
     }
 
     /// A holder that gives its own key a new value must not take it off its lease. The key would
@@ -245,7 +247,9 @@ impl OpResult {
     fn new(operation: &TxnOperation, result: OperationResult, revision: Revision) -> OpResult {
         let (entries, count, has_more) = match result {
             OperationResult::Set(KeyState { create_revision, version, .. }, lease) => {
-                return OpResult::Set(Written { revision, create_revision, version, lease });
+                let written =
+                    Written { revision, create_revision, version, lease, is_complete: true };
+                return OpResult::Set(written);
             }
             OperationResult::Keys { entries, count, has_more } => (entries, count, has_more),
         };
@@ -259,7 +263,7 @@ impl OpResult {
                 has_more,
                 cursor: None,
             }),
-            _ => OpResult::Delete(Deleted { keys: count, revision }),
+            _ => OpResult::Delete(Deleted { keys: count, revision, is_complete: true }),
         }
     }
 }
