@@ -81,6 +81,26 @@ pub struct Permission {
     pub range_end: Vec<u8>,
 }
 
+/// The quota of a prefix. It is kvctl's own record, and its key is its position, from 0.
+#[derive(Message)]
+pub struct Quota {
+    #[prost(bytes = "vec", tag = "1")]
+    pub prefix: Vec<u8>,
+    #[prost(uint64, optional, tag = "2")]
+    pub bytes_max: Option<u64>,
+    #[prost(uint64, optional, tag = "3")]
+    pub keys_max: Option<u64>,
+    #[prost(bool, tag = "4")]
+    pub only_warns: bool,
+    #[prost(uint64, tag = "5")]
+    pub bytes_when_set: u64,
+}
+
+impl Quota {
+    /// etcd and etcdutl keep a bucket that they do not know, and never interpret it.
+    pub const BUCKET: &str = "kvctlQuotas";
+}
+
 /// The key of an entry in the bucket `alarm`.
 #[derive(Message)]
 pub struct Alarm {

@@ -15,16 +15,18 @@ use serde_json::json;
 
 use crate::etcd_members::{member_number, peer_urls};
 use crate::store::auth::{Password, Permission, PermissionKind, User};
+use crate::store::prefix_quota::QuotaStatus;
 use crate::store::{EntryRef, Record, Revision, Store, VersionLog};
 
 /// The buckets, in ascending order.
-const BUCKETS: [&str; 10] = [
+const BUCKETS: [&str; 11] = [
     "alarm",
     "auth",
     "authRoles",
     "authUsers",
     "cluster",
     "key",
+    records::Quota::BUCKET,
     "lease",
     "members",
     "members_removed",
@@ -52,7 +54,9 @@ impl<'a> EtcdBackup<'a> {
     /// A record is too large for the format.
     pub fn new(point: &'a SnapshotPoint, store: &'a Store) -> io::Result<EtcdBackup<'a>> {
         let contents = Contents { point, store, versions: store.version_log() };
-        let layout = Layout::new(&BUCKETS, |name, bucket| contents.fill(name, bucket))?;
+        let mut buckets = BUCKETS.to_vec();
+        buckets.retain(|name| *name != records::Quota::BUCKET || !store.quotas().is_empty());
+        let layout = Layout::new(&buckets, |name, bucket| contents.fill(name, bucket))?;
         Ok(EtcdBackup { contents, layout })
     }
 
@@ -93,6 +97,9 @@ impl Contents<'_> {
                 bucket.add(it.name().as_bytes(), &user(it).encode_to_vec().as_slice())
             }),
             "key" => self.fill_keys(bucket),
+            records::Quota::BUCKET => (0_u64..).zip(self.store.quotas()).try_for_each(|(n, it)| {
+                bucket.add(&n.to_be_bytes(), &quota(it).encode_to_vec().as_slice())
+            }),
             "lease" => self.store.leases().by_id().try_for_each(|lease| {
                 let (id, ttl) = (lease.grant.id.get(), lease.ttl.0.get().into());
                 let record = records::Lease { id, ttl }.encode_to_vec();
@@ -164,6 +171,16 @@ fn revision_key((revision, position): (Revision, u64)) -> Vec<u8> {
 fn conf_state(configuration: &Configuration) -> String {
     let voters = configuration.voters().iter().map(|it| member_number(configuration, it.member));
     json!({ "voters": Vec::from_iter(voters), "auto_leave": false }).to_string()
+}
+
+fn quota(QuotaStatus { quota, bytes_when_set, .. }: &QuotaStatus) -> records::Quota {
+    records::Quota {
+        prefix: quota.prefix.to_vec(),
+        bytes_max: quota.bytes_max,
+        keys_max: quota.keys_max,
+        only_warns: quota.only_warns,
+        bytes_when_set: *bytes_when_set,
+    }
 }
 
 fn user(user: &User) -> records::User {

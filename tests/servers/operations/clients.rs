@@ -4,7 +4,7 @@ use std::fs;
 use std::time::Duration;
 
 use serde_json::{Value, json};
-use verify::cluster::{Cluster, eventually};
+use verify::cluster::{Cluster, eventually, free_addresses};
 
 use crate::http_cluster::{Gateway, base64, started};
 
@@ -173,6 +173,27 @@ fn quotas_survive_a_restart_and_a_restore() {
     cluster.leader();
     assert_eq!(quotas(&cluster), before);
     cluster.sh("kvctl set a/2 v").expect_text(6, "quota of the prefix a/");
+}
+
+#[test]
+fn quotas_survive_a_backup_in_the_format_of_etcd() {
+    let cluster = with_quotas(1, "");
+    let script = "set -e; kvctl set a/0 old; kvctl set a/1 old; kvctl quota set a/ --keys 1
+        kvctl del a/0; kvctl set a/1 v; kvctl set b/1 vv; kvctl quota set b/ --bytes 1KiB --warn
+        kvctl snapshot save backup.db --format etcd";
+    cluster.sh(script).expect_code(0);
+    // The second restore keeps the history, and so reads the file in another way.
+    for (options, address) in ["", "--bump-revision 0"].into_iter().zip(free_addresses(2)) {
+        let name = format!("m{}", options.len());
+        let restore =
+            format!("snapshot restore backup.db --name {name} --addr {address} {options}");
+        let report = cluster.sh(&format!("kvctl {restore} -o json")).expect_code(0).json();
+        let server = cluster.background(report["start"].as_str().unwrap());
+        server.stderr.wait_for_event("listening", LIMIT);
+        let kvctl = |line| cluster.sh(&format!("kvctl -e {address} --timeout 60s {line}"));
+        assert_eq!(kvctl("quota list -o json").expect_code(0).json()["quotas"], quotas(&cluster));
+        kvctl("set a/2 v").expect_text(6, "quota of the prefix a/");
+    }
 }
 
 #[test]

@@ -21,6 +21,7 @@ pub(super) fn run() {
     let mut server = site.start("kvctl etcd", 0);
     server.wait_for_text("member/snap/db and member/wal now exist");
     let last = site.put(0, "last");
+    site.sh(&format!("kvctl -e {peer} quota set k --keys 1 --timeout 60s")).expect_code(0);
     site.sh(SAVE).expect_text(6, "kvctl -e ADDRESS snapshot save back.db --format etcd");
     end(&mut server, Signal::KILL);
 
@@ -44,7 +45,14 @@ pub(super) fn run() {
          --initial-cluster m0=http://{peer} --initial-advertise-peer-urls http://{peer}"
     );
     site.sh(&restore).expect_code(0);
-    let _etcd = site.start("etcd", 0);
+    let mut etcd = site.start("etcd", 0);
     assert_eq!(site.expect(0, &Value::Null, "last")["revision"], last["revision"]);
     site.expect(0, &first["revision"], "first");
+
+    // etcd ignores the prefix quota, and keeps it for the next takeover.
+    end(&mut etcd, Signal::TERM);
+    let server = site.start("kvctl etcd", 0);
+    server.wait_for_text("ready to serve");
+    let write = format!("kvctl -e {peer} set key2 1 --timeout 60s");
+    site.sh(&write).expect_text(6, "quota of the prefix k");
 }

@@ -335,6 +335,9 @@ impl Keyspace {
             Some(values) => Record::imported(values, version, change),
             None => Record::new_in(self.files.as_ref(), version, change),
         };
+        let before = replaced.as_ref().map_or(0, Record::live_bytes);
+        let after = if record.is_tombstone() { 0 } else { record.live_bytes() };
+        self.quotas.on_change(version.key, before, after);
         if !record.is_tombstone() {
             self.stored_bytes += record.stored_bytes();
             self.live_bytes += record.live_bytes();

@@ -9,6 +9,7 @@ use etcdfile::records;
 use kvstore::config::format_size as size;
 use kvstore::escape::visible_short;
 use kvstore::store::auth::{ROLES_MAX, ROOT, USERS_MAX};
+use kvstore::store::prefix_quota::PrefixQuota;
 use kvstore::store::{
     Alarm, AlarmKind, Conversion, ConversionError, EntryRef, HistoryImport, ImportedState,
     LEASES_MAX, LeaseId, Revision, Ttl,
@@ -181,6 +182,7 @@ impl Contents {
         let mut contents = Contents::default();
         buckets.read("meta", &mut |entry| contents.add_meta(&entry))?;
         buckets.read("lease", &mut |entry| contents.add_lease(&entry))?;
+        buckets.read(records::Quota::BUCKET, &mut |entry| contents.add_quota(&entry))?;
         let Contents { state, findings, .. } = &mut contents;
         findings.check_count(Kind::LeaseCount, state.leases().count(), LEASES_MAX);
         // An invalid key is reported with its offset when the bucket is read.
@@ -285,6 +287,16 @@ impl Contents {
         }
         self.state.add_lease(id, Ttl(ttl.unwrap_or(NonZeroU32::MAX)));
         Ok(())
+    }
+
+    fn add_quota(&mut self, entry: &BucketEntry<'_>) -> Result<(), Error> {
+        let records::Quota { prefix, bytes_max, keys_max, only_warns, bytes_when_set } =
+            records::decode(entry.value, entry.offset)?;
+        let quota = PrefixQuota { prefix: prefix.into(), bytes_max, keys_max, only_warns };
+        match self.state.add_quota(quota, bytes_when_set) {
+            true => Ok(()),
+            false => corrupt(entry.offset, "invalid prefix quota"),
+        }
     }
 
     fn read_auth(&mut self, buckets: &mut dyn Tables) -> Result<(), Error> {

@@ -125,7 +125,7 @@ pub fn restore_imported(
     state.skip_ahead(index_gap, gap);
     let streamed = StreamedState {
         index: Index(state.applied()),
-        version: FeatureLevel::LARGE.0,
+        version: state.level().0,
         write: |out: &mut dyn Write| write_imported(&state, keys, out),
     };
     let cluster_id =

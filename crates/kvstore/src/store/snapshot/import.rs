@@ -5,19 +5,24 @@ use std::sync::Arc;
 
 use bytes::BytesMut;
 
-use super::{AUTH, END, End, HEAD, KEY, Key, LARGE_VERSION, LEASE, ROLE, RecordWriter, USER};
+use super::{
+    AUTH, END, End, HEAD, KEY, Key, LARGE_VERSION, LEASE, PURGE_VERSION, QUOTA, ROLE, RecordWriter,
+    USER,
+};
 use crate::store::auth::{Auth, Password, Permission};
 use crate::store::digest::Coverage;
 use crate::store::history::{FIRST_REVISION, HistoryStart, KEY_OVERHEAD_BYTES};
+use crate::store::prefix_quota::{PrefixQuota, QuotaChange, QuotaStatus};
 use crate::store::value::in_memory;
 use crate::store::{
     EntryRef, FeatureLevel, Grant, KeyState, KeyVersion, LeaseId, LeaseOrigin, LeaseRecord, Leases,
     Revision, Store, StoreLimits, Ttl,
 };
 
-/// The leases, users and roles of an imported state. The caller enforces the limits on them.
+/// The leases, users, roles and quotas of an imported state. The caller enforces the limits on the
+/// first three.
 ///
-/// The state is at [`FeatureLevel::LARGE`], and has no history and no sessions.
+/// The state has no history and no sessions. It is at [`FeatureLevel::LARGE`] unless it has quotas.
 #[derive(Clone, Debug)]
 pub struct ImportedState {
     /// A store without keys.
@@ -64,6 +69,10 @@ impl ImportedState {
         self.store.applied
     }
 
+    pub(crate) fn level(&self) -> FeatureLevel {
+        self.store.level
+    }
+
     /// The leases.
     #[must_use]
     pub fn leases(&self) -> &Leases {
@@ -96,6 +105,16 @@ impl ImportedState {
         let grant = Grant { index: self.store.applied, id };
         let lease = LeaseRecord { grant, ttl, origin: LeaseOrigin::Grant };
         self.store.keyspace.leases_mut().insert(lease)
+    }
+
+    /// Adds a quota, and raises the feature level to that of quotas. Returns false if the prefix is
+    /// too long or has a quota, or if there are too many.
+    pub fn add_quota(&mut self, quota: PrefixQuota, bytes_when_set: u64) -> bool {
+        let (is_valid, count) =
+            (QuotaChange::Set(quota.clone()).validate().is_ok(), self.store.quotas().len());
+        self.store.keyspace.quotas.insert(QuotaStatus { quota, bytes: 0, keys: 0, bytes_when_set });
+        self.store.level = FeatureLevel::PURGE;
+        is_valid && self.store.quotas().len() > count
     }
 
     /// Adds a role. The permissions must be valid, have distinct ranges, and be ordered by key.
@@ -133,19 +152,24 @@ impl ImportedState {
     ) -> Result<(), E> {
         /// The place in the history of a change that is compacted.
         const COMPACTED: u64 = 0;
-        let (store, mut out) = (&self.store, RecordWriter { record: BytesMut::new(), sink });
-        out.write(HEAD, &(store.head(LARGE_VERSION), store.keyspace.history_start()))?;
+        let mut store = self.store.clone();
+        let mut out = RecordWriter { record: BytesMut::new(), sink };
+        let version =
+            if store.level == FeatureLevel::LARGE { LARGE_VERSION } else { PURGE_VERSION };
+        out.write(HEAD, &(store.head(version), store.keyspace.history_start()))?;
         store.leases().granted_after(None).try_for_each(|lease| out.write(LEASE, &lease))?;
         let mut digest = store.digest_before_keys(count);
         for version in keys {
             let KeyVersion { key, value, state, lease } = &version?;
             let (state, lease) = (*state, *lease);
             EntryRef { key, value, state, lease }.digest(&mut digest);
+            store.keyspace.quotas.on_change(key, 0, (key.len() + value.len()) as u64);
             out.version(KEY, (Key { key, value, state }, COMPACTED), lease)?;
         }
         store.auth.head().iter().try_for_each(|head| out.write(AUTH, head))?;
         store.auth.roles().try_for_each(|role| out.write(ROLE, &role))?;
         store.auth.users().try_for_each(|user| out.write(USER, user))?;
+        store.quotas().iter().try_for_each(|quota| out.write(QUOTA, quota))?;
         let digest = in_memory(store.digest_after_keys(digest, Coverage::Values));
         out.write(END, &End { keys: count, sessions: 0, digest })
     }
