@@ -151,7 +151,8 @@ fn the_output_of_etcdctl_is_imported_byte_for_byte() {
         assert_eq!(take_all(&cluster), etcd_keys());
     }
     write(&cluster, GATEWAY_PAGE);
-    cluster.sh("kvctl import in -q").expect_text(0, "only some of the requested keys");
+    cluster.sh("cat in | kvctl import - -q").expect_text(1, "only some of the requested keys");
+    cluster.sh("kvctl import in --allow-partial").expect_code(0);
     assert_eq!(take_all(&cluster), json!(etcd_keys().as_array().unwrap()[..3]));
     write(&cluster, [GATEWAY_PAGE, ETCD].concat());
     let pages = cluster.sh("kvctl import in --dry-run -o json").expect_code(0);
@@ -189,6 +190,10 @@ fn a_bad_export_is_refused_with_its_position_before_anything_is_written() {
         (&ETCD.replace("count", "deleted"), "(after entry 5): etcd's response to a get has no"),
         (&[ETCD, "Error: timeout"].concat(), "line 2, column 1 (after entry 5): invalid JSON"),
         (ETCD_KEYS_ONLY, "none of 5 keys has a value"),
+        (r#"{"kvs":[{"key":"cA==","version":1}]}"#, "the only key of a response has no value"),
+        (&[ETCD, r#"{"kvs":[{"key":"cA=="}]}"#, ETCD].concat(), "the only key of a response"),
+        (GATEWAY_PAGE, "only some of the requested keys"),
+        (r#"{"key":"cA==","create_revision":2,"value":"ODA4MQ=="}"#, "stored without decoding"),
         (GATEWAY_COUNT, "the response has a count, but no keys"),
         (&large, "line 21, column 2 (entry 4): the value is too large"),
         (&lossy, "(entry 4): Consul has exported different keys as"),
@@ -205,8 +210,6 @@ fn a_bad_export_is_refused_with_its_position_before_anything_is_written() {
     cluster.sh("cat in | kvctl import -").expect_text(2, "nothing was written");
     assert_eq!(printed(&cluster, "kvctl export"), "");
     assert!(printed(&cluster, "kvctl import in --allow-empty-values").contains("5 created"));
-    write(&cluster, r#"{"key":"cA==","create_revision":2,"value":"ODA4MQ=="}"#);
-    cluster.sh("kvctl import in --dry-run").expect_text(0, "stored without decoding");
 }
 
 #[test]

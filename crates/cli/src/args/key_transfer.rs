@@ -85,9 +85,12 @@ pub(crate) struct ImportArgs {
     /// Do not rewrite a key that already has the value and no lease
     #[arg(long)]
     pub(crate) skip_unchanged: bool,
-    /// Accept etcd output without any value, which looks like that of --keys-only
+    /// Accept an etcd response without any value, which looks like that of --keys-only
     #[arg(long)]
     pub(crate) allow_empty_values: bool,
+    /// Accept etcd output that lacks keys because of --limit
+    #[arg(long)]
+    pub(crate) allow_partial: bool,
     /// Validate the input and compare it with the cluster, without writing
     #[arg(long)]
     pub(crate) dry_run: bool,

@@ -194,6 +194,7 @@ fn stopped(
         args.if_absent.then_some("--if-absent"),
         args.skip_unchanged.then_some("--skip-unchanged"),
         args.allow_empty_values.then_some("--allow-empty-values"),
+        args.allow_partial.then_some("--allow-partial"),
     ];
     let mut options = Vec::from_iter(flags.into_iter().flatten());
     options.extend(fences.iter().chain([&from_line]).map(String::as_str));

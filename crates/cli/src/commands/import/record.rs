@@ -35,6 +35,8 @@ pub(super) struct Rules {
     pub(super) from_line: u64,
     /// Whether etcd's output may lack all values.
     pub(super) allows_empty_values: bool,
+    /// Whether etcd's output may end before its last page.
+    pub(super) allows_partial: bool,
 }
 
 impl Rules {
@@ -88,8 +90,8 @@ pub(super) fn parse(line: &str, rules: &Rules) -> Result<Record, String> {
     rules.set(key, value)
 }
 
-/// Whether a line looks like an element of etcd's `kvs`. Such a line is valid, so this is only a
-/// reason for a warning. In an export of kvctl, the value follows the key.
+/// Whether a line looks like an element of etcd's `kvs`. Its base64 would be stored without
+/// decoding. In an export of kvctl, the value follows the key.
 pub(super) fn resembles_etcd(line: &str) -> bool {
     let Ok(Value::Object(fields)) = serde_json::from_str(line) else { return false };
     let is_base64 = |name: &str| {

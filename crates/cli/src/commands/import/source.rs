@@ -21,8 +21,9 @@ use crate::file_kind::FileKind;
 use crate::stdin::Stdin;
 use crate::text_lines::{TextError, TextLines};
 
-const ETCD_LINES_WARNING: &str = "the lines look like the `kvs` of etcd, but base64 in JSON Lines \
-    is stored without decoding; import the output of `etcdctl get -w json` unchanged";
+const ETCD_LINES: &str = "the line looks like an element of etcd's `kvs`, whose base64 would be \
+    stored without decoding\nhint: import the output of `etcdctl get -w json` unchanged, or remove \
+    `create_revision` if the key and the value are plain text";
 
 /// An open input.
 #[derive(Clone)]
@@ -61,6 +62,7 @@ impl Source {
             limits,
             from_line: args.from_line,
             allows_empty_values: args.allow_empty_values,
+            allows_partial: args.allow_partial,
         };
         Ok(Source { file, path, start, rules })
     }
@@ -91,7 +93,7 @@ impl Source {
         let format = text.peek(Format::detect).map_err(failed)?.unwrap_or_default();
         batcher.batch.borrow_mut().format = format;
         let (last, warnings) = if format == Format::JsonLines {
-            self.parse_lines(text, batcher)?
+            (self.parse_lines(text, batcher)?, Vec::new())
         } else {
             match document::read(text, format, &self.rules, &mut |record| batcher.push(record)) {
                 Ok(summary) => (summary.entries, summary.warnings),
@@ -108,25 +110,23 @@ impl Source {
         Ok(())
     }
 
-    /// Returns the number of the last line, and the warnings.
+    /// Returns the number of the last line.
     fn parse_lines(
         &self,
         mut lines: TextLines<impl Read>,
         batcher: &Batcher,
-    ) -> Result<(u64, Vec<String>), Failure> {
-        let (mut number, mut warnings) = (0, Vec::new());
+    ) -> Result<u64, Failure> {
+        let mut number = 0;
         loop {
             number += 1;
             let is_skipped = number < self.rules.from_line;
             let parsed = match lines.next_line() {
-                Ok(None) => return Ok((number - 1, warnings)),
+                Ok(None) => return Ok(number - 1),
                 Ok(Some(_)) | Err(TextError::Encoding(_)) if is_skipped => continue,
-                Ok(Some(line)) => {
-                    if number == 1 && record::resembles_etcd(&line) {
-                        warnings.push(ETCD_LINES_WARNING.to_owned());
-                    }
-                    record::parse(&line, &self.rules)
+                Ok(Some(line)) if number == 1 && record::resembles_etcd(&line) => {
+                    return Err(self.invalid(Some("line 1".to_owned()), ETCD_LINES));
                 }
+                Ok(Some(line)) => record::parse(&line, &self.rules),
                 Err(TextError::Io(error)) => return Err(Failure::file("read", &self.path, &error)),
                 Err(error) => Err(error.to_string()),
             };

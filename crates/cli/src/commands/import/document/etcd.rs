@@ -36,26 +36,13 @@ pub(super) struct Etcd<'a> {
     /// next response.
     withheld: Option<Vec<Record>>,
     withheld_bytes: usize,
-    /// Whether an entry of the current response has a value.
-    has_value: bool,
-    has_any_value: bool,
-    /// Whether some response has keys, but no value.
-    may_be_keys_only: bool,
     /// The `more` of the last response. In earlier ones, it is a normal part of pagination.
     is_partial: bool,
 }
 
 impl<'a> Etcd<'a> {
     pub(super) fn new(entries: Entries<'a>) -> Etcd<'a> {
-        Etcd {
-            withheld: (!entries.rules.allows_empty_values).then(Vec::new),
-            entries,
-            withheld_bytes: 0,
-            has_value: false,
-            has_any_value: false,
-            may_be_keys_only: false,
-            is_partial: false,
-        }
+        Etcd { entries, withheld: None, withheld_bytes: 0, is_partial: false }
     }
 
     fn release(&mut self) {
@@ -64,8 +51,12 @@ impl<'a> Etcd<'a> {
     }
 
     fn keys_only(count: u64) -> String {
+        let keys = match count {
+            1 => "the only key of a response has no value".to_owned(),
+            _ => format!("none of {count} keys has a value"),
+        };
         format!(
-            "none of {count} keys has a value, as in the output of `etcdctl get --keys-only`\n\
+            "{keys}, as in the output of `etcdctl get --keys-only`\n\
              hint: export the keys without --keys-only, or pass --allow-empty-values if the values \
              are empty"
         )
@@ -86,7 +77,6 @@ impl<'a> Dialect<'a> for Etcd<'a> {
 
     fn accept(&mut self, entry: KeyValue) -> Result<(), String> {
         if entry.value.is_some() {
-            (self.has_value, self.has_any_value) = (true, true);
             self.release();
         }
         if self.entries.is_skipped() {
@@ -111,25 +101,13 @@ impl<'a> Dialect<'a> for Etcd<'a> {
         }
     }
 
-    fn finish(mut self) -> Result<Vec<String>, String> {
-        // A get of a single key with an empty value is more likely than its `--keys-only`.
-        if self.withheld.is_some() && !self.has_any_value && self.entries.count > 1 {
-            return Err(Etcd::keys_only(self.entries.count));
+    fn finish(self) -> Result<Vec<String>, String> {
+        if self.is_partial && !self.entries.rules.allows_partial {
+            return Err("the input has only some of the requested keys (`\"more\":true`)\nhint: \
+                export the keys without --limit, or pass --allow-partial"
+                .to_owned());
         }
-        self.release();
-        let mut warnings = Vec::new();
-        if self.may_be_keys_only && !self.entries.rules.allows_empty_values {
-            warnings.push(
-                "a response has only empty values; check that it was not exported with --keys-only",
-            );
-        }
-        if self.is_partial {
-            warnings.push(
-                "the input has only some of the requested keys (`\"more\":true`); export without \
-                 --limit to get all of them",
-            );
-        }
-        Ok(warnings.into_iter().map(str::to_owned).collect())
+        Ok(Vec::new())
     }
 }
 
@@ -159,7 +137,7 @@ impl<'de> Visitor<'de> for &mut Etcd<'_> {
     fn visit_map<M: MapAccess<'de>>(self, mut fields: M) -> Result<(), M::Error> {
         let entries_before = self.entries.count;
         let (mut count, mut has_list) = (Integer::default(), false);
-        (self.has_value, self.is_partial) = (false, false);
+        self.is_partial = false;
         if !self.entries.rules.allows_empty_values {
             self.withheld.get_or_insert_default();
         }
@@ -186,11 +164,12 @@ impl<'de> Visitor<'de> for &mut Etcd<'_> {
                 "the response has a count, but no keys\nhint: export the keys without `count_only`",
             ));
         }
-        let count = self.entries.count - entries_before;
-        if self.withheld.is_some() && count > 1 {
+        // Keys with a lease are skipped, so they erase nothing.
+        if self.withheld.iter().flatten().any(|record| matches!(record, Record::Set { .. })) {
+            let count = self.entries.count - entries_before;
             return Err(self.entries.reject(Etcd::keys_only(count)));
         }
-        self.may_be_keys_only |= count > 0 && !self.has_value;
+        self.release();
         Ok(())
     }
 }

@@ -60,7 +60,8 @@ fn export() -> impl Strategy<Value = Export> {
 }
 
 fn parse(input: impl Read, format: Format, from_line: u64) -> (Vec<Record>, Result<u64, String>) {
-    let rules = Rules { limits: CommandLimits::default(), from_line, allows_empty_values: true };
+    let limits = CommandLimits::default();
+    let rules = Rules { limits, from_line, allows_empty_values: true, allows_partial: false };
     let mut records = Vec::new();
     let text = TextLines::new(input, RECORD_BYTES_MAX);
     let result = read(text, format, &rules, &mut |record| records.push(record));
