@@ -12,7 +12,7 @@ fn revision(cluster: &Cluster) -> u64 {
 fn bench(cluster: &Cluster, arguments: &[&str]) -> Value {
     let run = cluster.kvctl(&[&["bench"], arguments, &["-o", "json"]].concat()).expect_code(0);
     let deletes =
-        run.stderr.lines().last().is_some_and(|line| line.contains(" del --prefix bench/"));
+        run.stderr.lines().last().is_some_and(|line| line.contains(" bench clean --keys "));
     assert_eq!(deletes, arguments[0] != "get", "it says how to delete its keys: {}", run.stderr);
     run.json()
 }
@@ -69,4 +69,17 @@ fn an_open_loop_starts_what_its_rate_asks_for() {
     let report = bench(&cluster, &arguments);
     let ended = ["ops", "errors", "unknown"].iter().map(|key| report[key].as_u64().unwrap());
     assert_eq!(ended.sum::<u64>(), 200, "{report}");
+}
+
+#[test]
+fn a_cleanup_deletes_only_the_keys_of_the_benchmark() {
+    let cluster = Cluster::started(KVCTL, 1);
+    let others = ["+000000001", "000000000-notes", "0000000001/a", "0000002000", "1"];
+    let line = |name: &str| format!("{{\"key\":\"bench/{name}\",\"value\":\"\"}}\n");
+    let own = (0..1200).map(|number| line(&format!("{number:010}")));
+    let input = String::from_iter(own.chain(others.map(line)));
+    cluster.kvctl_with_input(&["import", "-"], input.as_bytes()).expect_code(0);
+    cluster.sh("kvctl bench put --keys 2000 --duration 100ms --clients 2 --clean").expect_code(0);
+    let left = cluster.sh("kvctl get --prefix bench/ --keys-only").expect_code(0).stdout;
+    assert_eq!(Vec::from_iter(left.lines()), others.map(|name| format!("bench/{name}")));
 }

@@ -381,6 +381,8 @@ pub(crate) enum BenchOperation {
     Get,
     /// Half reads, half writes
     Mixed,
+    /// Only delete the keys of an earlier run with the same --keys
+    Clean,
 }
 
 /// Which server a bench sends to.
@@ -407,8 +409,8 @@ Without --rate, each client sends its next request when it receives a response (
 With --rate, requests are sent at a fixed rate (open loop), and latency is measured from the time
 at which each request was scheduled.
 
-The benchmark writes keys under the prefix bench/ and leaves them there unless --clean is given.
-The last line on stderr is the command that deletes them.")]
+The benchmark writes the keys bench/0000000000, bench/0000000001 and so on, and leaves them there
+unless --clean is given. The last line on stderr is the command that deletes them.")]
 pub(crate) struct BenchArgs {
     /// Workload to run
     #[arg(value_name = "OPERATION", value_enum)]

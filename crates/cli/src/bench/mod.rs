@@ -9,6 +9,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use futures_util::future::try_join_all;
 use kvstore::Client;
 use kvstore::client::Redirect;
 use kvstore::wire::response::ServerRole;
@@ -18,7 +19,6 @@ use crate::args::{BenchArgs, BenchOperation, BenchTarget};
 use crate::context::{CommandContext, ServerAddress};
 use crate::exit::Exit;
 use crate::failure::Failure;
-use crate::requests::Selection;
 use pace::Pace;
 use report::{Report, Tally};
 
@@ -28,6 +28,8 @@ const KEY_PREFIX: &str = "bench/";
 const CONNECTIONS_DEFAULT_MAX: u32 = 64;
 /// The most requests that a bench keeps in flight: each of them takes memory here and there.
 const IN_FLIGHT_MAX: u64 = 1_000_000;
+/// The number of keys that a cleanup lists, and then deletes concurrently.
+const CLEAN_PAGE_KEYS: u64 = 512;
 
 /// `kvctl bench`. If it is to be given up, it tells what was measured until then.
 pub(crate) async fn run(
@@ -38,6 +40,12 @@ pub(crate) async fn run(
     let connections = args.connections.unwrap_or(CONNECTIONS_DEFAULT_MAX).min(args.clients);
     check(&args)?;
     let mut given_up = pin!(given_up);
+    if args.operation == BenchOperation::Clean {
+        return tokio::select! {
+            cleaned = clean(context, args.keys) => cleaned,
+            () = given_up => Err(Failure::interrupted()),
+        };
+    }
     let clients = tokio::select! {
         clients = connect(context, args.to, connections) => clients?,
         () = &mut given_up => return Err(Failure::interrupted()),
@@ -57,46 +65,53 @@ pub(crate) async fn run(
         End::Due if nothing_worked => Err(Failure::new(Exit::Unexpected, "all requests failed")),
         End::Due => Ok(()),
     };
-    let prefix = common_prefix(args.keys);
     match args.clean {
-        true => clean(context, &prefix).await.and(ended),
+        true => {
+            let cleaned = clean(context, args.keys).await;
+            cleaned.map_err(|failure| failure.verbatim(deletion(context, args.keys))).and(ended)
+        }
         false if args.operation == BenchOperation::Get => ended,
-        false => tell_what_is_left(context, &prefix, ended),
+        false => tell_what_is_left(context, args.keys, ended),
     }
 }
 
-/// What all keys of a bench with so many of them begin with, and as few others as can be.
-fn common_prefix(keys: u64) -> String {
-    let (first, last) = (key(0), key(keys.saturating_sub(1)));
-    let common = first.chars().zip(last.chars()).take_while(|(a, b)| a == b);
-    common.map(|(same, _)| same).collect()
-}
-
-/// Deletes the keys.
-async fn clean(context: &CommandContext, prefix: &str) -> Result<(), Failure> {
-    let selection = Selection::Prefix(prefix.to_owned().into());
-    let delete = context.client().delete_prefix(prefix);
-    let deleted = context.write(&selection, delete, |deleted| deleted.revision).await;
-    let deleted = deleted.map_err(|failure| failure.verbatim(deletion(context, prefix)))?;
-    context.note(&format!("deleted {} keys with prefix {prefix}", deleted.keys));
+/// Deletes the keys one by one, because every prefix or range of them can contain other keys.
+async fn clean(context: &CommandContext, keys: u64) -> Result<(), Failure> {
+    let client = context.client();
+    let (mut after, mut count) = (Some(Bytes::from(KEY_PREFIX)), 0);
+    while let Some(last) = after {
+        let page = client.list(KEY_PREFIX).keys_only().after(last).limit(CLEAN_PAGE_KEYS).await?;
+        let own = page.iter().filter(|entry| number_of(&entry.key).is_some_and(|it| it < keys));
+        let deleted =
+            try_join_all(own.map(|entry| client.delete(&entry.key).into_future())).await?;
+        count += deleted.iter().map(|it| it.keys).sum::<u64>();
+        after = page.last_key().filter(|_| page.has_more).cloned();
+    }
+    context.note(&format!("deleted {count} keys of the benchmark"));
     Ok(())
 }
 
 /// Ends with the command that deletes the keys: in a cluster that is in use they are in the way.
 fn tell_what_is_left(
     context: &CommandContext,
-    prefix: &str,
+    keys: u64,
     ended: Result<(), Failure>,
 ) -> Result<(), Failure> {
     const WHAT: &str = "the benchmark keys were not deleted; to delete them, run:";
-    let command = deletion(context, prefix);
+    let command = deletion(context, keys);
     ended.map_err(|failure| failure.verbatim(WHAT).verbatim(&command))?;
     context.note(&format!("{WHAT}\n{command}"));
     Ok(())
 }
 
-fn deletion(context: &CommandContext, prefix: &str) -> String {
-    context.invocation().command("del", &["--prefix", prefix], &[])
+fn deletion(context: &CommandContext, keys: u64) -> String {
+    context.invocation().command("bench", &["clean", "--keys", &keys.to_string()], &[])
+}
+
+/// The number whose [`key`] this is.
+fn number_of(found: &[u8]) -> Option<u64> {
+    let number = str::from_utf8(found).ok()?.strip_prefix(KEY_PREFIX)?.parse().ok()?;
+    (key(number).as_bytes() == found).then_some(number)
 }
 
 /// The key of this number.
@@ -259,7 +274,7 @@ impl Worker {
         let key = key(self.random.next() % self.keys);
         let writes = match self.operation {
             BenchOperation::Put => true,
-            BenchOperation::Get => false,
+            BenchOperation::Get | BenchOperation::Clean => false,
             BenchOperation::Mixed => self.random.next().is_multiple_of(2),
         };
         let result = if writes {
@@ -319,7 +334,7 @@ impl SplitMix {
 
 #[cfg(test)]
 mod tests {
-    use super::{RandomValues, SplitMix, common_prefix};
+    use super::{RandomValues, SplitMix};
 
     #[test]
     fn values_have_the_requested_size_and_do_not_compress() {
@@ -329,19 +344,6 @@ mod tests {
             assert_eq!(all.len(), size * count);
             let compressed = zstd::bulk::compress(&all, 3).unwrap().len();
             assert!(compressed * 100 >= all.len() * 95, "{count} of {size} bytes: {compressed}");
-        }
-    }
-
-    #[test]
-    fn what_is_deleted_is_what_a_bench_writes_and_little_else() {
-        for (keys, prefix) in [
-            (1, "bench/0000000000"),
-            (10, "bench/000000000"),
-            (100_000, "bench/00000"),
-            (100_001, "bench/0000"),
-            (20_000_000_000, "bench/"),
-        ] {
-            assert_eq!(common_prefix(keys), prefix, "{keys} keys");
         }
     }
 }

@@ -96,6 +96,7 @@ impl Report {
             BenchOperation::Put => "put",
             BenchOperation::Get => "get",
             BenchOperation::Mixed => "mixed",
+            BenchOperation::Clean => "clean",
         }
     }
 }
