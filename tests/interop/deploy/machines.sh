@@ -93,16 +93,17 @@ backups_are_verified_and_rotated() {
         test "$(systemctl show -P ExecMainStatus kvctl-archive)" = 0'
     # The timer starts the service. Old backups are deleted, and other files are not.
     on 1 'cd /var/backups/kvctl
-        touch kvctl-2001010{1,2}T000000Z.snapshot manual.snapshot
+        first=$(ls kvctl-*.snapshot)
+        touch kvctl-2001010{1,2}T000000Z-"${first##*-}" manual.snapshot
         echo KVCTL_BACKUP_KEEP=3 >>/etc/default/kvctl-backup
         mkdir /run/systemd/system/kvctl-backup.timer.d
         printf "[Timer]\nOnActiveSec=2\nAccuracySec=1ms\nRandomizedDelaySec=0\n" \
             >/run/systemd/system/kvctl-backup.timer.d/soon.conf
         systemctl daemon-reload
         systemctl restart kvctl-backup.timer'
-    eventually on 1 'test ! -e /var/backups/kvctl/kvctl-20010101T000000Z.snapshot'
+    eventually on 1 'test ! -e /var/backups/kvctl/kvctl-20010101T000000Z-*.snapshot'
     on 1 'cd /var/backups/kvctl
-        ls kvctl-20010102T000000Z.snapshot manual.snapshot
+        ls kvctl-20010102T000000Z-*.snapshot manual.snapshot
         test "$(ls | wc -l)" = 4'
     # A backup that fails deletes nothing.
     admin user revoke-role backup root

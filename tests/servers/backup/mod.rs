@@ -9,6 +9,7 @@ mod history;
 mod replaced;
 mod restore;
 mod revert;
+mod scheduled;
 
 use std::fs;
 use std::path::Path;

@@ -1,7 +1,7 @@
 //! `snapshot save`: the state of a running cluster, part by part into a file.
 
 use std::fs::File;
-use std::io::{self, IsTerminal};
+use std::io::{self, IsTerminal, Write};
 use std::os::unix::fs::FileExt;
 use std::path::Path;
 use std::sync::Arc;
@@ -10,19 +10,39 @@ use kvstore::client::SnapshotStream;
 use kvstore::wire::Consistency;
 use kvstore::wire::snapshot::ExportFormat;
 use raft::storage::{SnapshotError, SnapshotFile, SnapshotWriter};
+use serde_json::{Value, json};
 use wal::{Disk, RealDisk};
 
-use super::Described;
 use super::etcd::EtcdSnapshot;
 use super::file::split;
 use super::unnamed::{self, Unnamed};
+use super::{Described, hex};
 use crate::args::{HashCheckArgs, SaveArgs, SnapshotFormat};
 use crate::context::CommandContext;
 use crate::exit::Exit;
 use crate::failure::Failure;
+use crate::output::Answer;
 
 /// A file is synced after this many bytes. A burst of writes would stall a server on the same disk.
 pub(super) const SYNC_BYTES: u64 = 1 << 20;
+
+/// A saved file, and the ID of its cluster, which the file does not contain.
+struct Saved {
+    file: Described,
+    cluster_id: Option<[u8; 16]>,
+}
+
+impl Answer for Saved {
+    fn text(&self, out: &mut dyn Write) -> io::Result<()> {
+        self.file.text(out)
+    }
+
+    fn json(&self) -> Value {
+        let mut fields = self.file.fields();
+        fields.insert("cluster_id".to_owned(), json!(self.cluster_id.map(|id| hex(&id))));
+        fields.into()
+    }
+}
 
 /// `kvctl snapshot save`.
 pub(super) async fn save(context: &CommandContext, args: SaveArgs) -> Result<(), Failure> {
@@ -92,7 +112,7 @@ async fn receive(
     name: &str,
     path: &Path,
     consistency: Consistency,
-) -> Result<Described, Failure> {
+) -> Result<Saved, Failure> {
     let mut stream = context.client().cluster().snapshot(consistency).await?;
     let point = stream.point().clone();
     let writer = SnapshotWriter::begin(disk.clone(), name, std::process::id(), point);
@@ -110,7 +130,8 @@ async fn receive(
     let summary = file.read_state(|input| kvstore::read_summary(input));
     let summary = Some(summary.map_err(|error| failure(path, error))?);
     let path = path.display().to_string();
-    Ok(Described { path, metadata: file.metadata(), summary })
+    let file = Described { path, metadata: file.metadata(), summary };
+    Ok(Saved { file, cluster_id: stream.cluster_id() })
 }
 
 /// Returns the size after `chunk`, and reports each 256 MiB.
