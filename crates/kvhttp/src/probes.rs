@@ -123,6 +123,7 @@ impl Check {
             Check::Shutdown if handle.state().is_stopping => Err(SHUTTING_DOWN),
             Check::Shutdown => Ok(()),
             Check::DataCorruption => match metrics::of_server(handle).await {
+                Some(server) if server.has_mismatch => Err("data differs from other members"),
                 Some(server) if server.raft.is_corrupt => Err("corrupt data awaits repair"),
                 Some(server) if server.alarms.iter().any(|it| it.kind == AlarmKind::Corrupt) => {
                     Err("alarm activated: CORRUPT")

@@ -71,6 +71,9 @@ pub mod client;
 #[cfg(feature = "tls")]
 #[doc(hidden)]
 pub mod clock;
+#[cfg(feature = "service")]
+#[doc(hidden)]
+pub mod comparison;
 mod compat;
 pub mod config;
 #[cfg(feature = "server")]

@@ -188,6 +188,11 @@ impl<M: StateMachine> Replica<M> {
         self.disk_timer = disk_timer;
     }
 
+    /// See [`Node::set_quarantined`].
+    pub fn set_quarantined(&mut self, is_quarantined: bool) {
+        self.node.set_quarantined(is_quarantined);
+    }
+
     /// A tenth of a heartbeat has passed.
     pub fn tick(&mut self) {
         self.node.tick();

@@ -58,6 +58,7 @@ mod leader_isolation;
 mod liveness_deadline;
 mod maintenance;
 pub mod minimise;
+mod mismatch;
 mod nested;
 mod network;
 mod observer;

@@ -146,6 +146,7 @@ fn run_world(script: &Script, switches: Switches, watch: Watch) -> (Result<(), B
     let result = catch_unwind(AssertUnwindSafe(|| {
         world.live()?;
         world.checks.check_standalone_store(script.seed)?;
+        world.checks.check_mismatch(script.seed)?;
         world.checks.check_full_disk(script.seed)
     }));
     let result = result.unwrap_or_else(|panic| {

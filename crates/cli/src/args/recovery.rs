@@ -147,6 +147,9 @@ pub(crate) struct SaveArgs {
     /// Read the data directory of a stopped server instead of contacting the cluster
     #[arg(long, value_name = "DIR", conflicts_with = "stale")]
     pub(crate) data: Option<PathBuf>,
+    /// With --data, also save a member whose data differs from that of other members
+    #[arg(long, requires = "data")]
+    pub(crate) allow_mismatch: bool,
     /// Format of the file
     #[arg(long, value_enum, default_value_t)]
     pub(crate) format: SnapshotFormat,

@@ -245,6 +245,9 @@ fn failure(error: ServeError, data: &Path) -> Failure {
         ServeError::QuorumLoss(QuorumLossError::Nothing { .. }) => failure
             .hint("restore a backup; see: kvctl help backup")
             .hint(format!("inspect the remaining records: kvctl wal dump --data {}", quoted(data))),
+        ServeError::QuorumLoss(QuorumLossError::Quarantined { path }) => failure
+            .hint("recover another member")
+            .hint(format!("or, to keep this data anyway, first run: rm {}", quoted(path))),
         _ => failure,
     };
     failure.detail("nothing was recovered; the existing data in the directory remains in effect")

@@ -39,9 +39,9 @@ pub(crate) fn offline(global: &Global, command: SnapshotCommand) -> Result<(), F
         SnapshotCommand::Verify(args) => verify(&global.into(), &args),
         SnapshotCommand::Show(args) => show(&global.into(), args),
         SnapshotCommand::Restore(args) => restore::run(global, args),
-        SnapshotCommand::Save(SaveArgs { file, data: Some(data), format, .. }) => {
-            stopped::save(global, &data, &file, format)
-        }
+        SnapshotCommand::Save(SaveArgs {
+            file, data: Some(data), format, allow_mismatch, ..
+        }) => stopped::save(global, &data, (&file, format), allow_mismatch),
         SnapshotCommand::Save(_) => {
             Err(Failure::usage("saving a snapshot requires a running server"))
         }

@@ -25,8 +25,8 @@ const UNCERTAIN: &str = "the snapshot lacks the writes that did not reach this m
 pub(super) fn save(
     global: &Global,
     data: &Path,
-    file: &Path,
-    format: SnapshotFormat,
+    (file, format): (&Path, SnapshotFormat),
+    allow_mismatch: bool,
 ) -> Result<(), Failure> {
     let (console, config) = (Console::from(global), global.full_configuration()?);
     refuse_etcds_files(data)?;
@@ -40,6 +40,11 @@ pub(super) fn save(
         let saving = output.fill((&console, signals), move |writer| {
             let member = StoppedMember::read(&data, &config, &directory);
             let member = member.map_err(|error| explain(error, &data, (&file, format)))?;
+            if let Some(error) = member.quarantine.as_ref().filter(|_| !allow_mismatch) {
+                return Err(Failure::new(Exit::Damaged, error.to_string())
+                    .hint("use the data directory of another member")
+                    .hint("to examine this data, add --allow-mismatch"));
+            }
             let (store, point) = (member.replay().store(), member.replay().point());
             let bytes = match writer.write(member.replay(), format, &progress) {
                 Err(_) if member.has_met_damage() => Err(damaged(&data, "a value cannot be read")),

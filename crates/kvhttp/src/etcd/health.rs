@@ -63,6 +63,9 @@ async fn diagnose(call: &Call, query: &str) -> Result<(), String> {
     if state.is_stopping {
         return Err(read_error(errors::stopped()));
     }
+    if state.is_quarantined {
+        return Err("DATA MISMATCH".to_owned());
+    }
     if state.level < FeatureLevel::ETCD {
         return Err(read_error(errors::level_too_low()));
     }
@@ -94,7 +97,8 @@ async fn diagnose(call: &Call, query: &str) -> Result<(), String> {
 
 /// The status of the whole server, which is the only service that etcd reports on.
 fn response(state: &ServerState) -> HealthCheckResponse {
-    let status = match state.level >= FeatureLevel::ETCD && !state.is_stopping {
+    let refuses_clients = state.is_stopping || state.is_quarantined;
+    let status = match state.level >= FeatureLevel::ETCD && !refuses_clients {
         true => ServingStatus::Serving,
         false => ServingStatus::NotServing,
     };

@@ -128,6 +128,7 @@ impl Subject {
             Admin::Inspect(_) | Admin::Cluster(_) => report("status"),
             Admin::Snapshot(_) => Subject::admin("snapshot"),
             Admin::Purge => Subject::admin("defrag"),
+            Admin::Credentials => Subject::login(),
             Admin::TransferLeadership(to) => {
                 Subject { detail: to.clone(), ..Subject::admin("leader-transfer") }
             }

@@ -10,7 +10,9 @@ use super::handle::{Handle, into_view};
 use super::passwords::check_hash;
 use super::tokens::{Login, Token};
 use crate::activity::{InFlight, Subject};
-use crate::service::{Caller, ErrorKind, Operation, Response, ResponseBody, Scope, ServiceError};
+use crate::service::{
+    Admin, Caller, ErrorKind, Operation, Response, ResponseBody, Scope, ServiceError,
+};
 use crate::store::auth::{
     Auth, AuthChange, AuthError, Password, Permission, PermissionKind, ROOT, User,
 };
@@ -202,7 +204,9 @@ impl Handle {
 
     /// What this server has applied, unless it has no store.
     pub(super) async fn applied_view(&self) -> Option<Arc<View>> {
-        self.view_at_least(Revision(0), Duration::ZERO).await.ok()
+        let operation = Operation::Admin(Box::new(Admin::Credentials));
+        let time = (self.now(), Duration::ZERO);
+        self.call_unrecorded(Caller::Server, operation, time).await.and_then(into_view).ok()
     }
 
     /// Returns the index of the entry that has set the password.

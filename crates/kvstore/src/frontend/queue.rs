@@ -7,7 +7,9 @@ use tokio::sync::{Notify, oneshot};
 
 use crate::activity::timestamp;
 use crate::metrics::RequestType;
-use crate::service::{Operation, PENDING_BYTES_MAX, Request, Requester, Response, ServiceError};
+use crate::service::{
+    Admin, Operation, PENDING_BYTES_MAX, Request, Requester, Response, ServiceError,
+};
 
 pub(super) type ServiceResult = Result<Response, ServiceError>;
 
@@ -37,6 +39,7 @@ impl ReplyTo {
             Operation::Read { .. } => Some(RequestType::Read),
             Operation::Propose(_) => Some(RequestType::Write),
             Operation::Lease(_) => Some(RequestType::Lease),
+            Operation::Admin(admin) if matches!(**admin, Admin::Credentials) => None,
             Operation::Admin(_) => Some(RequestType::Admin),
             Operation::WaitForRevision(_) => None,
         };

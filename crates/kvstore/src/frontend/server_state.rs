@@ -4,7 +4,7 @@ use std::pin::pin;
 use std::sync::atomic::Ordering::{Acquire, Release};
 use std::sync::atomic::{AtomicBool, AtomicU16, AtomicU64};
 
-use raft::node::{NodeId, Term};
+use raft::node::{Node, Term};
 use tokio::sync::Notify;
 
 use crate::store::FeatureLevel;
@@ -30,6 +30,8 @@ pub struct ServerState {
     pub is_stopping: bool,
     /// Whether the cluster has removed this server.
     pub is_removed: bool,
+    /// Whether its data differs from that of other members, so that it serves no clients.
+    pub is_quarantined: bool,
 }
 
 impl ServerState {
@@ -51,6 +53,7 @@ pub(crate) struct PublishedState {
     level: AtomicU16,
     is_stopping: AtomicBool,
     is_removed: AtomicBool,
+    is_quarantined: AtomicBool,
     changed: Notify,
 }
 
@@ -66,6 +69,7 @@ impl PublishedState {
             has_had_leader: self.has_had_leader.load(Acquire),
             is_stopping: self.is_stopping.load(Acquire),
             is_removed: self.is_removed.load(Acquire),
+            is_quarantined: self.is_quarantined.load(Acquire),
         }
     }
 
@@ -86,12 +90,15 @@ impl PublishedState {
     }
 
     /// Wakes the waiting tasks if anything has changed.
-    pub(crate) fn update(&self, term: Term, leader: Option<NodeId>, level: FeatureLevel) {
+    pub(crate) fn update(&self, node: &Node, level: FeatureLevel) {
         let before = self.get();
-        if (before.term, before.has_leader, before.level) != (term, leader.is_some(), level) {
+        let (term, has_leader, is_quarantined) =
+            (node.term(), node.leader().is_some(), node.is_quarantined());
+        if before != (ServerState { term, has_leader, is_quarantined, level, ..before }) {
             self.term.store(term.0, Release);
-            self.has_leader.store(leader.is_some(), Release);
-            self.has_had_leader.fetch_or(leader.is_some(), Release);
+            self.has_leader.store(has_leader, Release);
+            self.has_had_leader.fetch_or(has_leader, Release);
+            self.is_quarantined.store(is_quarantined, Release);
             self.level.store(level.0, Release);
             self.changed.notify_waiters();
         }

@@ -21,6 +21,9 @@ use crate::store::WriteResult;
 use crate::store::auth::{Caller, Envelope};
 use crate::store::{Action, Alarm, Extension, FeatureLevel, Grant, HistorySize, Revision, Store};
 
+/// The token of a leadership transfer that no client has requested.
+pub(crate) const UNAWAITED_TRANSFER: Token = Token(u64::MAX);
+
 // No request has these tokens.
 const LEVEL: Token = Token(u64::MAX - 1);
 const MINUTE: Token = Token(u64::MAX - 2);
@@ -133,9 +136,14 @@ impl Maintenance {
         self.quota_compaction.take()
     }
 
-    /// Forgets what was of an earlier term. False if this server does not lead, or if its restored
-    /// cluster does not serve yet: leases must not expire while no client can renew them.
+    /// Forgets what was of an earlier term. False if this server does not lead, or if it serves no
+    /// clients: leases must not expire while no client can renew them.
     fn enter_term(&mut self, node: &Node) -> bool {
+        if node.is_quarantined() {
+            // The timers of leases start again when the quarantine ends.
+            self.term = Term(0);
+            return false;
+        }
         let leads =
             node.role() == RoleName::Leader && node.configuration().voters_required().is_none();
         if leads && self.term != node.term() {

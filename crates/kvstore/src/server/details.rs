@@ -12,6 +12,7 @@ use super::peer::Peers;
 use super::purge::step_name;
 use super::state::Server;
 use super::warnings::disk_space::is_disk_full;
+use crate::comparison::Comparison;
 use crate::config::FullConfig;
 use crate::leader::quota::{Quota, StorageUsage};
 use crate::store::{Record, Store};
@@ -32,7 +33,7 @@ impl Server {
             settings: self.settings.shared.clone(),
             unconnected_voters: unconnected_voters(&self.local, &self.peers),
             name: self.settings.attributes().name().map(str::to_owned),
-            differs_from: self.comparison.differs_from(&self.local),
+            differs_from: self.local.comparison().map(Comparison::differs_from).unwrap_or_default(),
             etcd_files: etcd_files(&self.local),
             last_term: self.local.node().map(|node| node.last().term.0),
             build_commit: self.settings.build_commit.map(str::to_owned),

@@ -153,7 +153,10 @@ impl ServeError {
             ServeError::DataDir(error)
             | ServeError::QuorumLoss(QuorumLossError::DataDir(error)) => error.is_damage(),
             ServeError::QuorumLoss(error) => {
-                matches!(error, QuorumLossError::Nothing { .. })
+                matches!(
+                    error,
+                    QuorumLossError::Nothing { .. } | QuorumLossError::Quarantined { .. }
+                )
             }
             ServeError::Restore(RestoreError::Log(_) | RestoreError::TermLost { .. }) => true,
             ServeError::Fatal(Fatal::Log(error)) => error.is_damage(),

@@ -7,7 +7,6 @@ use std::time::Duration;
 
 use raft::driver::Input;
 use raft::node::{self, RoleName};
-use raft::replica::Token;
 use tokio::time::Instant;
 
 use super::error::ServeError;
@@ -21,16 +20,13 @@ use super::warnings::disk_space::no_space;
 use crate::activity::timestamp;
 use crate::clock;
 use crate::frontend::{ReplyTo, Submission, WorkerPool};
-use crate::leader::maintenance::LeaderState;
+use crate::leader::maintenance::{LeaderState, UNAWAITED_TRANSFER};
 use crate::service::{Service, member_number};
 use crate::store::Store;
 use crate::store::auth::Auth;
 
 /// The longest that a server that stops waits for another one to lead.
 const TRANSFER_TIMEOUT: Duration = Duration::from_secs(1);
-
-/// The token of a leadership transfer that no client has requested.
-pub(super) const UNAWAITED_TRANSFER: Token = Token(u64::MAX);
 
 /// The pause between two turns while the replica does not run.
 const IDLE_INTERVAL: Duration = Duration::from_secs(1);
@@ -216,7 +212,7 @@ impl EventLoop {
             server.propose_maintenance(*now);
         }
         if let Some(node) = server.local.node() {
-            self.workers.state().update(node.term(), node.leader(), server.local.level());
+            self.workers.state().update(node, server.local.level());
         }
         if let Some(auth) = server.local.store().map(Store::shared_auth)
             && !Arc::ptr_eq(auth, &self.auth)

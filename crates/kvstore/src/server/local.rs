@@ -13,6 +13,7 @@ use tokio::time::Instant;
 use super::error::ServeError;
 use super::replica::RunningReplica;
 use super::settings::Settings;
+use crate::comparison::Comparison;
 use crate::peer_identity::LocalServer;
 use crate::service::Machine;
 use crate::store::{FeatureLevel, Store};
@@ -147,6 +148,10 @@ impl LocalMember {
 
     pub(super) fn node(&self) -> Option<&Node> {
         self.running().map(RunningReplica::node)
+    }
+
+    pub(super) fn comparison(&self) -> Option<&Comparison> {
+        self.running().map(RunningReplica::comparison)
     }
 
     pub(super) fn store(&self) -> Option<&Store> {

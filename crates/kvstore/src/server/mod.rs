@@ -378,7 +378,7 @@ fn spawn_tasks(
     spawn_local(value_repair::scrub(Rc::clone(server)));
     spawn_local(value_repair::repair(Rc::clone(server)));
     spawn_local(purge::run(Rc::clone(server)));
-    spawn_local(comparison::task::run(Rc::clone(server)));
+    spawn_local(comparison::run(Rc::clone(server)));
     spawn_local(bootstrap::presence::run(Rc::clone(server)));
 }
 

@@ -13,6 +13,7 @@ use super::error::ServeError;
 use super::etcd_data::etcd_cluster_id;
 use super::settings::Settings;
 use super::unapplied_auth::UnappliedAuth;
+use crate::comparison::Comparison;
 use crate::service::Machine;
 use crate::service::ServiceError;
 
@@ -26,6 +27,7 @@ pub(super) struct RunningReplica {
     /// What was known to be committed when this server started: what its snapshot covers.
     commit_at_start: Index,
     unapplied_auth: UnappliedAuth,
+    comparison: Comparison,
     /// Keeps the directory locked.
     data_dir: DataDir,
 }
@@ -63,11 +65,21 @@ impl RunningReplica {
         {
             replica.expect_no_leader();
         }
+        let comparison =
+            Comparison::start(&mut replica, &data_dir, settings.config.node.compare_every)?;
         let commit_at_start = replica.node().commit();
         let unapplied_auth = UnappliedAuth::default();
         let cluster_id = initial_cluster.cluster_id().0;
         let driver = Driver::new(replica, settings.tick, clock);
-        Ok(Self { driver, initial_cluster, cluster_id, commit_at_start, unapplied_auth, data_dir })
+        Ok(Self {
+            driver,
+            initial_cluster,
+            cluster_id,
+            commit_at_start,
+            unapplied_auth,
+            comparison,
+            data_dir,
+        })
     }
 
     pub(super) fn replica(&self) -> &Replica<Machine> {
@@ -80,6 +92,15 @@ impl RunningReplica {
 
     pub(super) fn driver_mut(&mut self) -> &mut Driver<Machine> {
         &mut self.driver
+    }
+
+    pub(super) fn comparison(&self) -> &Comparison {
+        &self.comparison
+    }
+
+    /// The comparison of members, with the parts that it works on.
+    pub(super) fn comparison_mut(&mut self) -> (&mut Comparison, &mut Replica<Machine>, &DataDir) {
+        (&mut self.comparison, self.driver.replica_mut(), &self.data_dir)
     }
 
     pub(super) fn initial_cluster(&self) -> &InitialCluster {

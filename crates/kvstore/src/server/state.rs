@@ -13,7 +13,6 @@ use raft::storage::DataDir;
 use tokio::sync::Notify;
 
 use super::bootstrap::BootstrapState;
-use super::comparison::state::Comparison;
 use super::error::Failures;
 use super::events::event_log::EventLog;
 use super::failover::Failover;
@@ -52,7 +51,6 @@ pub(super) struct Server {
     pub(super) warnings: Warnings,
     pub(super) failover: Failover,
     pub(super) maintenance: Maintenance,
-    pub(super) comparison: Comparison,
     pub(super) feed: Feed,
     pub(super) inbox: Inbox,
     /// The checks that the service has requested in this turn.
@@ -94,7 +92,6 @@ impl Server {
             warnings: Warnings::new(events.clone()),
             failover: Failover::default(),
             maintenance: Maintenance::new(config.history, settings.heartbeat()),
-            comparison: Comparison::default(),
             feed: Feed::default(),
             inbox: Inbox::new(wake),
             value_checks: Vec::new(),

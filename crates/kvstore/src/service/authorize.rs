@@ -61,6 +61,7 @@ impl Operation {
                 )
                 | Admin::Snapshot(_)
                 | Admin::Purge
+                | Admin::Credentials
                 | Admin::ChangeMembers(_)
                 | Admin::ChangeByNumber(_)
                 | Admin::TransferLeadership(_) => Need::Root,

@@ -173,6 +173,12 @@ impl<R: Requester> Service<R> {
         }
         self.check_serving(host)?;
         let Some(node) = host.node() else { return Ok(Step::WaitForLeader) };
+        let needs_leader = matches!(access, Access::Write | Access::LeaderRead);
+        let (is_leader, has_leader) = (node.role() == RoleName::Leader, node.leader().is_some());
+        if needs_leader && has_leader && !is_leader {
+            return Err(refusal::not_leader(host));
+        }
+        refusal::check_sound_for(host, &request.operation)?;
         if access == Access::StaleRead {
             return self.check_stale_read(host).map(|()| Step::ServeLocally);
         }
@@ -181,10 +187,8 @@ impl<R: Requester> Service<R> {
         {
             return Err(error);
         }
-        let needs_leader = matches!(access, Access::Write | Access::LeaderRead);
-        if node.role() != RoleName::Leader {
-            let has_leader = node.leader().is_some();
-            if request.routing == Routing::LeaderOnly || needs_leader && has_leader {
+        if !is_leader {
+            if request.routing == Routing::LeaderOnly {
                 return Err(refusal::not_leader(host));
             }
             if !has_leader {
@@ -275,6 +279,9 @@ impl<R: Requester> Service<R> {
     /// Serves a read that needs no confirmation, or has been confirmed.
     pub(super) fn serve_read(&mut self, host: &mut impl Host, now: Duration, key: usize) {
         let Some(pending) = self.table.get(key) else { return };
+        if let Err(error) = refusal::check_sound_for(host, &pending.request.operation) {
+            return self.respond(host, now, key, Err(error));
+        }
         if let Err(error) = authorize::check(host, &pending.request) {
             return self.deny(host, now, key, error);
         }
@@ -304,8 +311,10 @@ impl<R: Requester> Service<R> {
                     authorize::hide_keys(host, &pending.request.caller, &mut report);
                     ResponseBody::Report(Box::new(report))
                 }),
-                Admin::Purge => {
-                    host.purge();
+                Admin::Purge | Admin::Credentials => {
+                    if matches!(**admin, Admin::Purge) {
+                        host.purge();
+                    }
                     let view = host.store().map(|store| ResponseBody::View(self.view(store)));
                     view.ok_or_else(|| refusal::state_missing(host))
                 }
@@ -384,6 +393,7 @@ fn input_for<R>(
             Admin::Inspect(_)
             | Admin::Snapshot(_)
             | Admin::Purge
+            | Admin::Credentials
             | Admin::Cluster(_)
             | Admin::ChangeByNumber(_) => read,
             Admin::ChangeMembers(change) => Input::Change(token, host.resolve_change(change)?),

@@ -4,6 +4,7 @@ use raft::node::{Configuration, Member, ProgressState, RoleName};
 
 use super::error::{ErrorKind, ServiceError};
 use super::host::Host;
+use super::request::Operation;
 use crate::store::FeatureLevel;
 use crate::store::command::Invalid;
 use crate::wire::response::{ErrorReply, LeaderHint, ServerRole, ServerState};
@@ -28,6 +29,32 @@ pub(super) fn server_state(host: &impl Host) -> ServerState {
 #[cold]
 pub(super) fn not_ready(host: &impl Host, message: impl Into<String>) -> ServiceError {
     ServiceError::not_applied(ErrorKind::NotReady, message).with_server(server_state(host))
+}
+
+/// Fails if this server's state may be wrong. See [`crate::comparison`].
+#[inline]
+pub(super) fn check_sound(host: &impl Host) -> Result<(), ServiceError> {
+    match host.node().filter(|node| node.is_quarantined()) {
+        Some(node) => Err(quarantined(host, node.me())),
+        None => Ok(()),
+    }
+}
+
+/// The same, if the operation depends on that state.
+#[inline]
+pub(super) fn check_sound_for(host: &impl Host, operation: &Operation) -> Result<(), ServiceError> {
+    check_sound(host)
+        .or_else(|error| if operation.needs_sound_state() { Err(error) } else { Ok(()) })
+}
+
+#[cold]
+fn quarantined(host: &impl Host, me: Member) -> ServiceError {
+    let message = format!(
+        "{} serves no clients, because its data differs from that of other members; use another \
+         server, and run `kvctl status`",
+        me.id
+    );
+    not_ready(host, message)
 }
 
 /// Why a restored cluster does not serve clients yet, if that is so.

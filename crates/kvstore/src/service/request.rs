@@ -125,6 +125,9 @@ pub enum Admin {
     Snapshot(Consistency),
     /// Starts to remove deleted data from this server's files, and returns a view.
     Purge,
+    /// Returns a view for checking passwords and tokens. A quarantined server returns it too, so
+    /// that an operator can log in to resolve the mismatch.
+    Credentials,
     /// Returns the members and the leader. A stale report is made with or without a leader.
     Cluster(Consistency),
     /// Changes the membership.
@@ -403,14 +406,30 @@ impl Operation {
             Operation::Lease(_) => Access::LeaderRead,
             Operation::Admin(admin) => match **admin {
                 Admin::Inspect(Inspection::Feed { .. }) => Access::LinearizableRead,
-                Admin::Inspect(_) | Admin::Cluster(Consistency::Stale) | Admin::Purge => {
-                    Access::Local
-                }
+                Admin::Inspect(_)
+                | Admin::Cluster(Consistency::Stale)
+                | Admin::Purge
+                | Admin::Credentials => Access::Local,
                 Admin::Snapshot(consistency) | Admin::Cluster(consistency) => consistency.into(),
                 Admin::ChangeMembers(_)
                 | Admin::ChangeByNumber(_)
                 | Admin::TransferLeadership(_) => Access::Write,
             },
+        }
+    }
+
+    /// Whether it reads or changes the keys or the leases, which a quarantined server refuses.
+    pub(super) fn needs_sound_state(&self) -> bool {
+        let Operation::Admin(admin) = self else { return true };
+        match **admin {
+            Admin::Snapshot(_) | Admin::Inspect(Inspection::Feed { .. }) => true,
+            Admin::Inspect(_)
+            | Admin::Purge
+            | Admin::Credentials
+            | Admin::Cluster(_)
+            | Admin::ChangeMembers(_)
+            | Admin::ChangeByNumber(_)
+            | Admin::TransferLeadership(_) => false,
         }
     }
 

@@ -76,6 +76,9 @@ impl<R: Requester> Service<R> {
         revision: Revision,
     ) {
         let Some(deadline) = self.table.get(key).map(|it| it.request.deadline) else { return };
+        if let Err(error) = refusal::check_sound(host) {
+            return self.respond(host, now, key, Err(error));
+        }
         let result = match (host.store(), self.check_serving(host)) {
             (None, _) => Err(refusal::state_missing(host)),
             (Some(store), Err(error)) if store.revision() < revision => Err(error),
@@ -114,7 +117,8 @@ impl<R: Requester> Service<R> {
     pub fn end_waits(&mut self, host: &mut impl Host, now: Duration) {
         self.admission.end_recheck(now);
         while let Some(&(revision, key)) = self.waiting_for_revision.first()
-            && host.store().map(Store::revision).is_none_or(|current| current >= revision)
+            && (host.store().map(Store::revision).is_none_or(|current| current >= revision)
+                || refusal::check_sound(host).is_err())
         {
             self.waiting_for_revision.pop_first();
             self.end_revision_wait(host, now, key);

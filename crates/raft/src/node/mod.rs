@@ -13,6 +13,7 @@
 //! - `membership/`: configurations and joint consensus.
 //! - `snapshot/`: writing, offering and installing snapshots, and compaction.
 //! - `disk/`: what waits for a sync; slow, full and damaged disks.
+//! - `quarantine`: what a server does if its state machine may be wrong.
 //! - `events/`: what a node reports to people.
 //! - `quorum`: counting majorities. `restore`: starting from the disk. `validate`: which messages
 //!   are ignored. `invariants`: what is asserted after every input.
@@ -30,6 +31,7 @@ mod events;
 mod invariants;
 mod membership;
 mod message;
+mod quarantine;
 mod quorum;
 mod random;
 mod read_index;
@@ -167,6 +169,7 @@ pub struct Node {
     space: SpaceState,
     /// The size of a proposal that was refused for lack of disk space, until it would fit.
     refused_proposal_bytes: Option<u64>,
+    is_quarantined: bool,
     /// Counts the read index requests of this boot.
     read_counter: u64,
     next_fetch: FetchId,

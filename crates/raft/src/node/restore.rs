@@ -160,6 +160,7 @@ impl Node {
             free_bytes: u64::MAX,
             space: SpaceState::default(),
             refused_proposal_bytes: None,
+            is_quarantined: false,
             orphaned_proposals: OrphanedProposals::default(),
             read_counter: 0,
             next_fetch: FetchId(1),

@@ -28,6 +28,18 @@ pub(super) fn replace_file(
     Ok(file)
 }
 
+/// Replaces a note, or removes it if there is no text, durably.
+pub(super) fn set_note(disk: &dyn Disk, name: &str, text: Option<&str>) -> io::Result<()> {
+    if let Some(text) = text {
+        let write = |file: &dyn File| wal::disk::write_all_at(file, text.as_bytes(), 0);
+        return replace_file(disk, name, write).map(drop);
+    }
+    if disk.list()?.iter().any(|listed| listed == name) {
+        disk.remove(name)?;
+    }
+    disk.sync()
+}
+
 /// No note is read beyond this.
 pub(super) const NOTE_BYTES_MAX: u64 = 64 << 10;
 

@@ -15,6 +15,7 @@
 //! suspect     only after a read of the log failed: segments that the next start reads in full
 //! lost-history    only after a lossy repair: the server must not start with what is left
 //! stale-address   only after the cluster has changed this server's address: the configured one
+//! quarantined     only while the state machine may be wrong: why
 //! restoring   only while a snapshot is restored: no server starts; it becomes the identity
 //! snapshots/  the state machine at some indexes, each a file of its own, and their attachments
 //! ```
@@ -39,6 +40,7 @@ mod log_error;
 mod log_io;
 mod log_store;
 mod peer_epochs;
+mod quarantine;
 mod quorum_loss;
 mod reserved_space;
 mod rollback_reports;

@@ -2,7 +2,7 @@
 //! note tells such outdated settings from those of a server that was moved. Earlier versions ignore
 //! the file.
 
-use super::atomic_file::{read_note, replace_file};
+use super::atomic_file::{read_note, set_note};
 use super::data_dir::{DataDir, DataDirError};
 
 const NAME: &str = "stale-address";
@@ -22,14 +22,8 @@ impl DataDir {
         if self.stale_address().as_deref() == address {
             return Ok(());
         }
-        let disk = self.notes();
-        let result = match address.map(|address| format!("{address}\n")) {
-            Some(note) => replace_file(disk.as_ref(), NAME, |file| {
-                wal::disk::write_all_at(file, note.as_bytes(), 0)
-            })
-            .map(drop),
-            None => disk.remove(NAME).and_then(|()| disk.sync()),
-        };
-        result.map_err(|source| DataDirError::Io { path: self.path(NAME), source })
+        let note = address.map(|address| format!("{address}\n"));
+        set_note(self.notes().as_ref(), NAME, note.as_deref())
+            .map_err(|source| DataDirError::Io { path: self.path(NAME), source })
     }
 }

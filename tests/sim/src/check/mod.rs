@@ -36,7 +36,7 @@ use std::fmt;
 use model::Mismatch;
 
 /// The names of all invariants.
-pub const INVARIANTS: [&str; 97] = [
+pub const INVARIANTS: [&str; 99] = [
     "a checkpoint keeps the TTL",
     "a command has the model's verdict",
     "a contender gets its lock",
@@ -63,7 +63,9 @@ pub const INVARIANTS: [&str; 97] = [
     "a member has its reserved role",
     "a member is where the log says",
     "a member keeps its number",
+    "a member that may be wrong serves nothing",
     "a message is for one life",
+    "a mismatch is found and resolved",
     "a part belongs to its snapshot",
     "a read sees what was committed",
     "a request ends once",

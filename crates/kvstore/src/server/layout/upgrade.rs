@@ -38,13 +38,14 @@ const NOTE: &str = "kvctl moves its files into member/kvctl when it next stops o
 /// The server's files. Others belong to the operator and stay, and so does the certificate of
 /// auto-TLS, which clients may read.
 fn is_state(name: &str) -> bool {
-    const NAMES: [&str; 18] = [
+    const NAMES: [&str; 19] = [
         IDENTITY,
         "founding",
         "founded-at",
         "stopped-at",
         "boots",
         "accused",
+        "quarantined",
         "suspect",
         "lost-history",
         "restoring",

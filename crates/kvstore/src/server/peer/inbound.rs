@@ -131,8 +131,9 @@ async fn read_each(
                 stays_open
             } else if frame.kind == digest::DIGEST {
                 let (to, message) = digest::decode(&frame).map_err(unreadable)?;
-                let handle =
-                    |it: &mut Server, from| it.comparison.on_message(&mut it.local, from, message);
+                let handle = |it: &mut Server, from| {
+                    super::super::comparison::on_message(it, from, message);
+                };
                 accept_addressed(server, connection, to, handle).await
             } else {
                 let message =

@@ -25,6 +25,8 @@ pub(super) const STATELESS: &str = "this member has not received the data that i
 #[derive(Debug)]
 pub struct StoppedMember {
     replay: Replay,
+    /// The error that says that the state may be wrong, if the member is quarantined.
+    pub quarantine: Option<QuorumLossError>,
     _locked: DataDirReport,
 }
 
@@ -45,14 +47,15 @@ impl StoppedMember {
         let values = ValueFiles::scratch(values.map_err(|error| failed(scratch, error))?);
         let empty = || Machine::new(Store::new(StoreLimits::default()));
         let options = offline_log_options(config)?;
-        let StoppedState { machine, point, has_snapshot, report, .. } =
+        let StoppedState { machine, point, has_snapshot, quarantine, report, .. } =
             StoppedState::read(disk, (&log, values.attachments()), &options, empty)?;
         let taken_over = report.initial_cluster.as_ref().and_then(|it| etcd_cluster_id(&it.name));
         if taken_over.is_some() && !has_snapshot {
             let path = state.display().to_string();
             return Err(QuorumLossError::Nothing { path, why: STATELESS.to_owned() }.into());
         }
-        Ok(Self { replay: Replay::of(machine.into_store(), point, values), _locked: report })
+        let replay = Replay::of(machine.into_store(), point, values);
+        Ok(Self { replay, quarantine, _locked: report })
     }
 
     /// The state after the last entry of the member's log.

@@ -29,7 +29,7 @@ impl Server {
     pub(crate) fn current_warnings(&self) -> Vec<String> {
         let (local, mut texts) = (&self.local, self.warnings.findings.clone());
         texts.extend(self.own_problems());
-        texts.extend(self.comparison.warning(local));
+        texts.extend(local.comparison().and_then(|comparison| comparison.warning()));
         texts.extend(alarm_problem(local));
         texts.extend(prefix_quota_problem(local));
         texts.extend(self.recorder.audit_problem());

@@ -42,6 +42,7 @@ impl<R: Requester> Service<R> {
             return Err(ServiceError::not_applied(ErrorKind::Invalid, message));
         }
         self.check_serving(host)?;
+        refusal::check_sound_for(host, operation)?;
         self.check_memory(operation.bytes())?;
         refusal::awaiting_snapshot(host).map_or(Ok(()), Err)
     }
@@ -143,7 +144,8 @@ impl<R: Requester> Service<R> {
         let Some((id, _)) = self.forwarder.find(tag) else { return };
         let Some(forwarded) = self.forwarder.remove(id) else { return };
         let Forwarded { requester, request, undecided, .. } = forwarded;
-        let result = match session_refusal(applied) {
+        // A wrong state may refuse a session that the other members have accepted.
+        let result = match session_refusal(applied).filter(|_| refusal::check_sound(host).is_ok()) {
             None => {
                 let Operation::Propose(proposal) = request.operation else { return };
                 self.result_of(host, proposal.command, (index, applied), pinned)

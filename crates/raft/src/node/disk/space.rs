@@ -200,10 +200,10 @@ impl Node {
         }
     }
 
-    /// Whether this server lets others lead, since a majority had no space for its entries. It
-    /// campaigns later than they do, and accepts no transfer.
+    /// Whether this server lets others lead, because a majority had no space for its entries or
+    /// because it is quarantined. It campaigns later than they do, and accepts no transfer.
     pub(in crate::node) fn is_yielding(&self) -> bool {
-        self.space.yield_ticks_left > 0
+        self.space.yield_ticks_left > 0 || self.is_quarantined
     }
 
     /// Ticks that this server adds to its election timeout, so that others campaign first.

@@ -333,6 +333,7 @@ impl Node {
         *catch_up = CatchUp { target: last, ticks: 0 };
         if in_time
             && may_change
+            && !self.is_quarantined
             && let Ok(joint) = self.membership.current().joint_promoting(from)
         {
             // If there is no disk space for it now, it is tried again with the next

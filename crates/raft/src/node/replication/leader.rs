@@ -77,7 +77,7 @@ impl Node {
         let members: Vec<Member> = behind.map(|(member, _)| *member).collect();
         for member in members {
             self.offer_if_compacted(member);
-            while self.send_entries(member) {}
+            while !self.withholds_log_from(member) && self.send_entries(member) {}
             self.send_news(member, trigger);
         }
     }

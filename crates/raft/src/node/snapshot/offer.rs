@@ -16,7 +16,7 @@ impl Node {
     /// for ever (databendlabs/openraft#1706).
     pub(in crate::node) fn offer_if_compacted(&mut self, member: Member) {
         let start = self.log.start().index;
-        let newest = self.snapshots.offerable();
+        let newest = self.snapshot_to_offer();
         let Role::Leader(leader) = &mut self.role else { return };
         let Some(progress) = leader.progress.get_mut(&member) else { return };
         if progress.next() > start {
@@ -58,7 +58,7 @@ impl Node {
     /// A follower lost its state machine and asks for a snapshot at `after` or later. Its log is
     /// intact, so it gets entries meanwhile.
     pub(in crate::node) fn on_snapshot_request(&mut self, from: Member, after: Index) {
-        let newest = self.snapshots.offerable().filter(|newest| newest.position.index >= after);
+        let newest = self.snapshot_to_offer().filter(|newest| newest.position.index >= after);
         let Role::Leader(leader) = &mut self.role else { return };
         let Some(progress) = leader.progress.get_mut(&from) else { return };
         progress.mark_active();
@@ -76,7 +76,7 @@ impl Node {
     /// large. Otherwise a server that is down would keep the larger file on the leader's disk.
     /// An older snapshot with attachments can keep any amount of them, so it is always replaced.
     pub(crate) fn replace_oversized_offers(&mut self) {
-        let Some(newest) = self.snapshots.offerable() else { return };
+        let Some(newest) = self.snapshot_to_offer() else { return };
         let silent_max = self.silent_ticks_max();
         let is_oversized = |offer: SnapshotId| {
             offer.bytes / 2 >= newest.bytes || self.snapshots.has_had_attachments && offer != newest
@@ -87,6 +87,10 @@ impl Node {
                 other.set_offer(Some(newest));
             }
         }
+    }
+
+    fn snapshot_to_offer(&self) -> Option<SnapshotId> {
+        self.snapshots.offerable().filter(|_| !self.is_quarantined)
     }
 
     fn silent_ticks_max(&self) -> u32 {

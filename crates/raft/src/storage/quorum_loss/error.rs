@@ -54,6 +54,12 @@ pub enum QuorumLossError {
         /// The server.
         id: NodeId,
     },
+    /// Its server has found that its state differs from that of other members.
+    #[error("{path}: this server's data differs from that of other members, and may be wrong")]
+    Quarantined {
+        /// The note that says so.
+        path: String,
+    },
     /// Nothing in it can be served.
     #[error("{path}: no data can be recovered: {why}")]
     Nothing {

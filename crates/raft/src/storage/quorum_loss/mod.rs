@@ -173,6 +173,7 @@ impl QuorumLossRecovery {
         let lock = Arc::new(lock_data_dir(disk.as_ref()).map_err(QuorumLossError::from)?);
         check_no_unfinished_restore(disk.as_ref()).map_err(QuorumLossError::from)?;
         let old = OldServer::find(&disk, wanted)?;
+        super::quarantine::check_not_quarantined(old.active_dir.as_ref())?;
         let (target, scratch) =
             RecoveryTarget::open(&disk, old.recovery).map_err(QuorumLossError::from)?;
         let source = RecoverySource {

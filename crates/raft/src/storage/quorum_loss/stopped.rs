@@ -8,6 +8,7 @@ use super::super::attachments::Attachments;
 use super::super::identity::Stage;
 use super::super::inspect::DataDirReport;
 use super::super::log_store::LogOptions;
+use super::super::quarantine::check_not_quarantined;
 use super::error::QuorumLossError;
 use super::surviving_state::{RecoverySource, SurvivingState};
 use crate::node::SnapshotPoint;
@@ -23,6 +24,8 @@ pub struct StoppedState<M> {
     pub point: SnapshotPoint,
     /// Whether the directory has a snapshot.
     pub has_snapshot: bool,
+    /// The error that says that the state may be wrong, if the server is quarantined.
+    pub quarantine: Option<QuorumLossError>,
     /// The directory's identity and its lock.
     pub report: DataDirReport,
 }
@@ -51,6 +54,7 @@ impl<M: StateMachine> StoppedState<M> {
             return Err(QuorumLossError::NeverServed { path, id: identity.member.id });
         }
         let active_dir = report.active_dir.clone().unwrap_or(disk);
+        let quarantine = check_not_quarantined(active_dir.as_ref()).err();
         let source =
             RecoverySource { active_dir, scratch, lock: &report.lock, options, spill: Some(spill) };
         let founders = report.initial_cluster.as_ref().map(|it| it.configuration.clone());
@@ -60,6 +64,6 @@ impl<M: StateMachine> StoppedState<M> {
             return Err(nothing(losses.join("\n")));
         }
         let point = SnapshotPoint { position, configuration: members };
-        Ok(Self { machine, point, has_snapshot: snapshot.is_some(), report })
+        Ok(Self { machine, point, has_snapshot: snapshot.is_some(), quarantine, report })
     }
 }
