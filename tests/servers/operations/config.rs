@@ -84,3 +84,31 @@ fn show_gives_the_source_of_each_value_and_no_password() {
         assert!(settings.contains(&expected), "{expected} is not in {shown}");
     }
 }
+
+#[test]
+fn a_relative_data_directory_starts_at_the_file() {
+    let temporary = TempDir::new().unwrap();
+    let root = temporary.path().canonicalize().unwrap();
+    std::fs::create_dir_all(root.join("etc")).unwrap();
+    std::fs::write(root.join("etc/kv.toml"), VALID).unwrap();
+    let kvctl = |arguments: &str| {
+        let mut command = clean_command(PROGRAM);
+        command.current_dir(&root).env("KVCTL_CONFIG", "etc/kv.toml");
+        run(command, &arguments.split(' ').collect::<Vec<_>>(), b"")
+    };
+    let put_data = |directory: &str| {
+        std::fs::create_dir_all(root.join(directory)).unwrap();
+        std::fs::write(root.join(directory).join("boots"), "").unwrap();
+    };
+    kvctl("config show --id s1").expect_output("etc/./data/s1");
+
+    put_data("data/s1");
+    kvctl("config show --id s1").expect_output(" ./data/s1");
+    kvctl("config check").expect_text(0, "found only from this working directory");
+
+    put_data("etc/data/s1");
+    let both = format!("both {0}/etc/data/s1 and {0}/data/s1 have data", root.display());
+    for command in ["serve --id s1", "wal stat --id s1", "recover --id s1"] {
+        kvctl(command).expect_text(2, &both);
+    }
+}

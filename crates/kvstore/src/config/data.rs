@@ -11,37 +11,74 @@ use super::{ConfigError, ConfigLocation};
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DataPath {
     path: String,
+    /// The directory of the configuration file, at which a relative path starts.
+    base: PathBuf,
     /// Where it was written; `None` if nowhere.
     place: Option<ConfigLocation>,
 }
 
 impl Default for DataPath {
     fn default() -> DataPath {
-        DataPath { path: "./data/{id}".to_owned(), place: None }
+        DataPath { path: "./data/{id}".to_owned(), base: PathBuf::new(), place: None }
     }
 }
 
 impl DataPath {
     pub(super) fn new(path: &str, place: ConfigLocation) -> DataPath {
-        DataPath { path: path.to_owned(), place: Some(place) }
+        DataPath { path: path.to_owned(), place: Some(place), ..DataPath::default() }
     }
 
-    /// The directory of the server with this id. A relative path is relative to the working
-    /// directory.
+    pub(super) fn starting_at(self, base: &Path) -> DataPath {
+        DataPath { base: base.to_owned(), ..self }
+    }
+
+    /// The directory of the server with this id. A relative path starts at the directory of the
+    /// configuration file, unless only the working directory has data at that path.
     pub fn directory(&self, id: &str) -> PathBuf {
-        PathBuf::from(self.path.replace("{id}", id))
+        let configured = self.configured(id);
+        self.misplaced(id).filter(|_| !holds_data(&configured)).unwrap_or(configured)
     }
 
-    /// Checks that nothing but `{id}` in the path looks like a placeholder. A directory that holds
-    /// data is accepted all the same; the placeholder is returned as a warning.
+    fn configured(&self, id: &str) -> PathBuf {
+        self.base.join(self.path.replace("{id}", id))
+    }
+
+    /// The same path from the working directory, if that is another directory and has data.
+    /// Releases up to 0.1.2 put the data there.
+    fn misplaced(&self, id: &str) -> Option<PathBuf> {
+        let path = PathBuf::from(self.path.replace("{id}", id));
+        let is_other = path.canonicalize().ok() != self.configured(id).canonicalize().ok();
+        (is_other && holds_data(&path)).then_some(path)
+    }
+
+    /// Checks that the path names one directory, and that nothing but `{id}` in it looks like a
+    /// placeholder. Returns a warning if a directory is accepted only because it holds data.
     ///
     /// # Errors
-    /// The path has something in it that is not replaced.
+    /// The path has something in it that is not replaced, or two directories have data.
     pub fn check(&self, id: &str) -> Result<Option<String>, ConfigError> {
+        let (directory, configured) = (self.directory(id), self.configured(id));
         let place =
-            self.place.clone().unwrap_or(ConfigLocation { path: self.directory(id), line: None });
-        judge(&self.path, &self.directory(id), place, "only {id} is expanded")
+            self.place.clone().unwrap_or(ConfigLocation { path: directory.clone(), line: None });
+        let Some(misplaced) = self.misplaced(id) else {
+            return judge(&self.path, &directory, place, "only {id} is expanded");
+        };
+        let has_both = holds_data(&configured);
+        let [misplaced, configured] = [misplaced, configured].map(|it| absolute(&it));
+        if has_both {
+            let problem = format!("both {configured} and {misplaced} have data");
+            let remedy = "set `data` in [node] to the absolute path of the right one".to_owned();
+            return Err(ConfigError::Invalid { place, problem, remedy });
+        }
+        Ok(Some(format!(
+            "the data is in {misplaced}, which is found only from this working directory; set \
+             `data` in [node] to that path, or move the data to {configured}"
+        )))
     }
+}
+
+fn absolute(path: &Path) -> String {
+    std::path::absolute(path).as_deref().unwrap_or(path).display().to_string()
 }
 
 /// The same for a directory that was named beside the configuration.
@@ -73,7 +110,7 @@ fn judge(
         return Ok(Some(format!(
             "the name of the data directory {} contains a literal {found} ({rule}); the directory \
              is used because it already contains data",
-            std::path::absolute(directory).unwrap_or(directory.to_owned()).display()
+            absolute(directory)
         )));
     }
     let problem = format!("\"{path}\" contains {found}, but {rule}");

@@ -79,8 +79,8 @@ struct OtherSettings {
 }
 
 impl DataTemplate {
-    /// The directory of the server with this id. A relative path is relative to the working
-    /// directory.
+    /// The directory of the server with this id. A relative path starts at the directory of the
+    /// configuration file.
     pub fn directory(&self, id: &str) -> PathBuf {
         self.path.directory(id)
     }
