@@ -270,3 +270,38 @@ fn peers_dial_with_certificates_for_other_hosts_only_if_that_check_is_skipped() 
     drop(refused);
     drop([&a, &b].map(|it| start(it, "--peer-skip-client-san-verification")).map(Member::ready));
 }
+
+#[test]
+fn a_copy_never_uses_the_log_of_the_original_but_a_moved_directory_does() {
+    let (machine, (peer, flags)) = (Machine::new(), member("s1"));
+    let kvctl_with = |extra: &str, command: &str| {
+        let _killed = machine.start(&format!("{flags} {extra}")).ready();
+        machine.kvctl(&format!("-e {peer} --timeout 60s {command}")).expect_code(0);
+    };
+    let copy = |options: &str, to: &str| {
+        let mut cp = std::process::Command::new("cp");
+        assert!(
+            cp.args([options, "s1.etcd", to])
+                .current_dir(machine.path())
+                .status()
+                .unwrap()
+                .success()
+        );
+    };
+    kvctl_with("--wal-dir=wal", "set key value");
+    copy("-a", "linked");
+    for extra in ["--wal-dir=wal", ""] {
+        machine.etcd(&format!("{flags} --data-dir=linked {extra}")).expect_text(1, "is a copy of");
+    }
+    for command in ["wal repair --yes", "recover --yes", "snapshot save file"] {
+        machine.kvctl(&format!("{command} --data linked")).expect_text(1, "is a copy of");
+    }
+
+    copy("-aL", "complete");
+    kvctl_with("--data-dir=complete --wal-dir=wal", "del key");
+    kvctl_with("", "get key");
+
+    fs::rename(machine.path().join("s1.etcd"), machine.path().join("moved")).unwrap();
+    kvctl_with("--data-dir=moved", "get key");
+    machine.etcd(&format!("{flags} --data-dir=linked")).expect_text(1, "is a copy of");
+}

@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use kvstore::server::layout::Layout;
+use kvstore::server::{ServeError, refuse_shared_log};
 use raft::node::NodeId;
 use raft::storage::{DataDirError, DataDirReport, check_data_loss_marker};
 use wal::{Disk, Inspector, OpenError, ReadOnlyDisk, Wal};
@@ -46,6 +47,8 @@ impl LogLocation {
             };
             Failure::new(Exit::Unexpected, format!("{}: {what}", path.display()))
         })?;
+        let shared = |source| ServeError::Data { path: path.clone(), source };
+        refuse_shared_log(&path).map_err(shared)?;
         let is_bare = Wal::exists(&*disk).map_err(|error| Failure::file("read", &path, &error))?;
         if is_bare {
             let log: Arc<dyn Disk> = Arc::clone(&disk) as _;

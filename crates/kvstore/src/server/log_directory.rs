@@ -12,7 +12,7 @@
 use std::fs::{self, File};
 use std::io;
 use std::os::unix::fs::symlink;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use raft::storage::DataDirReport;
 use wal::{Disk, ReadOnlyDisk, RealDisk};
@@ -20,28 +20,36 @@ use wal::{Disk, ReadOnlyDisk, RealDisk};
 use super::error::ServeError;
 use super::layout::listing::is_log;
 
-const LOG: &str = "log";
+pub(super) const LOG: &str = "log";
 const NEW: &str = "log.moving";
 const OLD: &str = "log.moved-away";
 
 /// The name of a log begins with this and ends with a random number, so none is ever overwritten.
-const PREFIX: &str = "kvctl-log-";
+pub(super) const PREFIX: &str = "kvctl-log-";
 
 /// Puts the log of the data directory `data`, which is open as `disk`, below `directory`.
 pub(super) fn place(disk: &dyn Disk, data: &Path, directory: &Path) -> Result<(), ServeError> {
     let failed = |source| ServeError::Data { path: data.to_owned(), source };
-    let report = DataDirReport::read(&*ReadOnlyDisk::open(data).map_err(failed)?)?;
-    let recovery = report.and_then(|it| it.identity).map(|identity| identity.recovery);
+    let active = active_directory(data)?;
     let _lock = disk.lock("LOCK").map_err(failed)?;
     let name = format!("{PREFIX}{:016x}", getrandom::u64()?);
-    let placed = std::path::absolute(directory).and_then(|directory| match recovery {
+    let placed = std::path::absolute(directory).and_then(|directory| match active {
         None => refuse_other_logs(&directory).and_then(|()| link(data, &directory, &name)),
-        Some(0) => link(data, &directory, &name),
-        Some(number) => link(&data.join(format!("recovered-{number}")), &directory, &name),
+        Some(active) => link(&active, &directory, &name),
     });
     placed.map_err(|error| {
         failed(io::Error::other(format!("cannot keep its log in {}: {error}", directory.display())))
     })
+}
+
+/// The directory that has the log of the state in `data`, or `None` if there is no member yet.
+pub(super) fn active_directory(data: &Path) -> Result<Option<PathBuf>, ServeError> {
+    let failed = |source| ServeError::Data { path: data.to_owned(), source };
+    let report = DataDirReport::read(&*ReadOnlyDisk::open(data).map_err(failed)?)?;
+    Ok(report.and_then(|it| it.identity).map(|identity| match identity.recovery {
+        0 => data.to_owned(),
+        number => data.join(format!("recovered-{number}")),
+    }))
 }
 
 /// A log without its data directory suggests that the disk of the latter is not mounted.

@@ -49,6 +49,7 @@ pub mod layout;
 mod local;
 mod log;
 mod log_directory;
+mod log_owner;
 mod loop_timer;
 mod member_changes;
 mod meter;
@@ -102,6 +103,8 @@ pub use events::{EVENT_NAMES, Event, Field};
 #[doc(hidden)]
 pub use events::{Level, LogSubscription, Logger, Record};
 pub use free_memory::Allocator;
+#[doc(hidden)]
+pub use log_owner::refuse_shared_log;
 #[doc(hidden)]
 pub use net::process_limits::raise_file_limit;
 #[doc(hidden)]

@@ -120,6 +120,7 @@ fn prepare(
         return Err(failed(io::ErrorKind::NotADirectory.into()).into());
     }
     super::log_directory::refuse_interrupted_move(directory).map_err(failed)?;
+    super::refuse_shared_log(directory).map_err(failed)?;
     let disk = wal::RealDisk::open(directory).map_err(failed)?;
     let options = offline_log_options(config)?;
     let drawn = getrandom::u64().map_err(ServeError::from)?;

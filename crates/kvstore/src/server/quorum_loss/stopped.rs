@@ -40,6 +40,7 @@ impl StoppedMember {
         let failed = |path: &Path, source| ServeError::Data { path: path.to_owned(), source };
         let state = Layout::Flat.locate(data)?;
         refuse_interrupted_move(&state).map_err(|error| failed(data, error))?;
+        crate::server::refuse_shared_log(&state).map_err(|error| failed(data, error))?;
         let disk = ReadOnlyDisk::open(&state).map_err(|error| failed(data, error))?;
         let log: Arc<dyn Disk> =
             RealDisk::open(scratch.join("log")).map_err(|error| failed(scratch, error))?;

@@ -1,0 +1,84 @@
+//! Keeps a copy of a data directory from using the log of the original.
+//!
+//! With `[wal] dir`, the log is behind a symbolic link, which a copy shares. The file `LOG.owner`
+//! next to the log therefore has the path of the link that last used it. If another link at that
+//! path still leads to the log, this directory is a copy. Otherwise it has only been moved.
+
+use std::ffi::OsString;
+use std::fs;
+use std::io::{self, ErrorKind};
+use std::os::unix::ffi::{OsStrExt, OsStringExt};
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+
+use super::log_directory::{LOG, PREFIX, active_directory, sync};
+
+/// Fails if the log of the state in `data` belongs to another directory.
+///
+/// # Errors
+/// It does, or its owner cannot be read.
+pub fn refuse_shared_log(data: &Path) -> io::Result<()> {
+    SharedLog::of(data).map_or(Ok(()), |log| log.is_owned().map(drop))
+}
+
+/// The same, and records that the log belongs to `data`.
+pub(super) fn claim(data: &Path) -> io::Result<()> {
+    let Some(log) = SharedLog::of(data) else { return Ok(()) };
+    if log.is_owned()? {
+        return Ok(());
+    }
+    let written = fs::write(&log.owner_file, log.link.as_os_str().as_bytes());
+    match written.and_then(|()| sync(&log.owner_file)) {
+        // A full disk must not prevent a start, and the next one tries again.
+        Err(error) if error.kind() == ErrorKind::StorageFull => Ok(()),
+        result => result,
+    }
+}
+
+/// A log outside its data directory. All paths are absolute.
+struct SharedLog {
+    link: PathBuf,
+    target: PathBuf,
+    owner_file: PathBuf,
+}
+
+impl SharedLog {
+    /// Returns `None` also if the log is missing, which opening it reports.
+    fn of(data: &Path) -> Option<SharedLog> {
+        let inner = fs::read_dir(data).ok()?.flatten().map(|entry| entry.path());
+        inner.chain([data.to_owned()]).find(|it| it.join(LOG).is_symlink())?;
+        let directory = active_directory(data).ok()?.unwrap_or(data.to_owned());
+        let link = directory.canonicalize().ok()?.join(LOG);
+        let target = link.canonicalize().ok()?;
+        let is_placed = target.file_name()?.as_bytes().starts_with(PREFIX.as_bytes());
+        is_placed.then(|| SharedLog { link, owner_file: target.with_extension("owner"), target })
+    }
+
+    /// Whether this link is the recorded owner. It fails if another existing link is.
+    fn is_owned(&self) -> io::Result<bool> {
+        let owner = match fs::read(&self.owner_file) {
+            Err(error) if error.kind() == ErrorKind::NotFound => return Ok(false),
+            owner => PathBuf::from(OsString::from_vec(owner?)),
+        };
+        if owner == self.link || !self.is_shared_with(&owner) {
+            return Ok(owner == self.link);
+        }
+        Err(io::Error::other(format!(
+            "it is a copy of {}, whose log {} it would share\nhint: copy the stopped server with \
+             `cp -aL`, which includes the log; if you are moving it, rename the original first",
+            owner.parent().unwrap_or(&owner).display(),
+            self.target.display()
+        )))
+    }
+
+    fn is_shared_with(&self, other: &Path) -> bool {
+        // The same link can have several paths, for example through a bind mount.
+        let identity = |link: &Path| link.parent()?.metadata().ok().map(|it| (it.dev(), it.ino()));
+        match other.canonicalize() {
+            Ok(target) => target == self.target && identity(other) != identity(&self.link),
+            Err(error) if error.kind() == ErrorKind::PermissionDenied => true,
+            // The log may have moved since the other directory was last used.
+            Err(_) => other.read_link().is_ok_and(|it| it.file_name() == self.target.file_name()),
+        }
+    }
+}
