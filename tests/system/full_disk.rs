@@ -30,6 +30,11 @@ pub(crate) fn trials() -> Vec<Trial> {
             full_of_other_files,
         ),
         trial(
+            "full_disk::a_disk_that_another_program_has_filled_keeps_its_history",
+            mount,
+            keeps_the_history,
+        ),
+        trial(
             "full_disk::the_procedure_of_the_runbook_frees_full_disks",
             mount,
             follow_the_runbook,
@@ -128,6 +133,8 @@ fn full_of_keys() {
         cluster.kvctl(&["del", &format!("key-{number:04}")]).expect_code(0);
     }
     eventually("the deleted keys' space to be used again", LIMIT, || set_works(&cluster));
+    let mut events = cluster.servers().iter().flat_map(|server| server.events().lines());
+    assert!(events.any(|line| line.contains("disk-compaction")), "the compaction is logged");
     check_keys(&cluster, "key-", written / 2..written);
     expect_no_unfinished_files(&cluster);
     cluster.wait_until_level(LIMIT);
@@ -156,6 +163,24 @@ fn full_of_other_files() {
     cluster.wait_until_level(LIMIT);
     expect_no_unfinished_files(&cluster);
     cluster.kill_all();
+}
+
+fn keeps_the_history() {
+    let (cluster, mounts) = with_small_disks("64m");
+    for value in ["one", "two"] {
+        cluster.kvctl(&["set", "key", value]).expect_code(0);
+    }
+    cluster.kvctl(&["set", "tiny", "abc"]).expect_code(0);
+    mounts.iter().for_each(Mount::fill);
+    let (written, _) = fill_with_keys(&cluster, "key-");
+    cluster.kvctl(&["del", "tiny"]).expect_code(0);
+    // No event marks that the leader has decided against a compaction. It decides after 2 seconds.
+    std::thread::sleep(Duration::from_secs(4));
+    assert_eq!(cluster.kvctl(&["get", "key", "--rev", "2"]).expect_code(0).stdout, "one\n");
+
+    cluster.kvctl(&["del", "--prefix", "key-"]).expect_code(0);
+    mounts.iter().for_each(Mount::clear);
+    eventually(&format!("writes after {written} keys"), LIMIT, || set_works(&cluster));
 }
 
 fn follow_the_runbook() {

@@ -95,6 +95,7 @@ impl World {
             peers: &it.known_peers,
             inputs: &process.inbox,
             is_disk_low: replica.disk_space().is_some_and(|it| it.shortage.is_some()),
+            bytes_worth_freeing: replica.bytes_worth_freeing(),
             now: Duration::from_micros(it.clock.shown()),
             minute: (it.clock.shown() / plan.store.minute_micros) as u32,
         };

@@ -54,6 +54,8 @@ pub struct LeaderState<'a> {
     pub inputs: &'a [Input],
     /// The replica has found too little free space for the next segment or the next snapshots.
     pub is_disk_low: bool,
+    /// See [`Replica::bytes_worth_freeing`](raft::replica::Replica::bytes_worth_freeing).
+    pub bytes_worth_freeing: u64,
     /// The monotonic clock.
     pub now: Duration,
     /// The wall clock, in minutes since 1970.
@@ -79,6 +81,8 @@ pub struct Maintenance {
     marked_minute: Option<u32>,
     /// The latest compaction that the quota has caused, until the server has taken it.
     quota_compaction: Option<Revision>,
+    /// The same for a full disk.
+    disk_compaction: Option<Revision>,
     /// When the store was at which revision, oldest first.
     samples: VecDeque<(Duration, Revision)>,
     /// The store was at this revision longer ago than the age limit.
@@ -134,6 +138,11 @@ impl Maintenance {
     /// The revision at which the history was compacted for the quota since the last call, if any.
     pub(crate) fn take_quota_compaction(&mut self) -> Option<Revision> {
         self.quota_compaction.take()
+    }
+
+    /// The same for a full disk.
+    pub(crate) fn take_disk_compaction(&mut self) -> Option<Revision> {
+        self.disk_compaction.take()
     }
 
     /// Forgets what was of an earlier term. False if this server does not lead, or if it serves no
@@ -273,27 +282,26 @@ impl Maintenance {
     fn compaction(&mut self, state: &LeaderState<'_>) -> Option<Action> {
         let HistorySize { compacted, bytes, unfreed, .. } = state.store.history_size()?;
         let current = state.store.revision();
-        let needs_space = self.disk_shortage.needs_space();
-        if !needs_space
-            && let Some(target) = self.quota().and_then(|quota| quota.history_target(state.store))
+        if let Some(target) = self.disk_shortage.take_target(self.config.compaction, state.now)
+            && let Some((revision, action)) = compaction_to_size(state.store, target)
         {
-            let action = compaction_to_size(state.store, target)?;
-            if let Action::Compact(revision) | Action::CompactThrough(revision) = action {
-                self.quota_compaction = Some(revision);
-            }
+            self.disk_compaction = Some(revision);
             return Some(action);
         }
-        if self.config.compaction == Compaction::Clients && !needs_space {
+        if let Some(target) = self.quota().and_then(|quota| quota.history_target(state.store)) {
+            let (revision, action) = compaction_to_size(state.store, target)?;
+            self.quota_compaction = Some(revision);
+            return Some(action);
+        }
+        if self.config.compaction == Compaction::Clients {
             return (unfreed > 0).then_some(Action::Compact(compacted));
         }
-        let (limit, allowance) = match needs_space {
-            true => (0, 0),
-            false => (self.config.bytes_max, self.bursts.bytes(state.now)),
-        };
+        let (limit, allowance) = (self.config.bytes_max, self.bursts.bytes(state.now));
         // It begins below the limit, since writes go on until the compaction is applied.
         let (bytes_max, slack) = (limit + allowance, limit / SLACK_DIVISOR);
         if bytes > bytes_max - slack {
-            return compaction_to_size(state.store, size_after_compaction(limit) + allowance);
+            let target = size_after_compaction(limit) + allowance;
+            return compaction_to_size(state.store, target).map(|(_, action)| action);
         }
         let by_count = self.config.revisions_max.and_then(|count| {
             let oldest = current.0.checked_sub(count)?;
@@ -345,12 +353,12 @@ impl Maintenance {
     }
 }
 
-/// The smallest compaction that leaves at most `bytes_max` of history.
-fn compaction_to_size(store: &Store, bytes_max: u64) -> Option<Action> {
-    let last = store.last_revision_beyond(bytes_max)?;
-    Some(match last < store.revision() {
-        true => Action::Compact(Revision(last.0 + 1)),
-        false => Action::CompactThrough(store.revision()),
+/// The smallest compaction that leaves at most `bytes_max` of history, with its revision.
+fn compaction_to_size(store: &Store, bytes_max: u64) -> Option<(Revision, Action)> {
+    let next = Revision(store.last_revision_beyond(bytes_max)?.0 + 1);
+    Some(match next <= store.revision() {
+        true => (next, Action::Compact(next)),
+        false => (store.revision(), Action::CompactThrough(store.revision())),
     })
 }
 

@@ -269,6 +269,7 @@ impl Server {
             peers: &self.peers.known,
             inputs: self.inbox.inputs(),
             is_disk_low: running.replica().disk_space().is_some_and(|it| it.shortage.is_some()),
+            bytes_worth_freeing: running.replica().bytes_worth_freeing(),
             now,
             minute: u32::try_from(minute).unwrap_or(u32::MAX),
         });

@@ -75,6 +75,8 @@ pub(super) struct SpaceMonitor {
     /// The last index and the size of each append that is not applied completely, and their sum.
     unapplied: VecDeque<(Index, u64)>,
     unapplied_bytes: u64,
+    /// The space that a leader lacks before it accepts commands other than deletes.
+    missing_bytes: u64,
 }
 
 /// When to write a snapshot although the log has not grown by enough for one: it allows segments to
@@ -186,6 +188,20 @@ impl<M: StateMachine> Replica<M> {
         self.snapshots.space.seen
     }
 
+    /// An estimate of how much the state must shrink to make a difference on a full disk.
+    #[must_use]
+    pub fn bytes_worth_freeing(&self) -> u64 {
+        let space = &self.snapshots.space;
+        let for_snapshots = match space.seen {
+            // A smaller state shrinks the current snapshot and both of the next ones.
+            Some(DiskSpace { free, shortage: Some(SpaceShortage::Snapshot { bytes }) }) => {
+                bytes.saturating_sub(free) / 3
+            }
+            _ => 0,
+        };
+        space.missing_bytes.max(for_snapshots).max(self.log.segment_bytes() / 16)
+    }
+
     /// What the next snapshot may take, in bytes. A state can grow by more than its commands take
     /// in the log, so the log is asked only if the state machine does not know.
     pub(super) fn next_snapshot_bytes(&self) -> u64 {
@@ -240,9 +256,13 @@ impl<M: StateMachine> Replica<M> {
         let unpromised = balance.map(|bytes| u64::try_from(bytes).unwrap_or(0));
         let (room, kept) = self.on_disk(|log| (log.free_bytes(), log.kept()));
         let mut reserve = kept.unwrap_or(DeleteReserve { as_leader: 0, as_follower: 0 });
-        if let Some(bytes) = unpromised {
+        self.snapshots.space.missing_bytes = 0;
+        if let Some((bytes, balance)) = unpromised.zip(balance) {
             // A leader stops earlier, so that its entries fit on disks that are a little fuller.
-            let as_leader = bytes.saturating_sub(self.next_snapshot_bytes().min(segment / 2));
+            let margin = self.next_snapshot_bytes().min(segment / 2);
+            let as_leader = bytes.saturating_sub(margin);
+            self.snapshots.space.missing_bytes =
+                u64::try_from(i128::from(margin) - balance).unwrap_or(0);
             reserve.as_leader = reserve.as_leader.max(room.saturating_sub(as_leader));
             reserve.as_follower = reserve.as_follower.max(room.saturating_sub(bytes));
         }

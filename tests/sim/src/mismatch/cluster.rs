@@ -161,6 +161,7 @@ impl Process {
             peers: &host.peers,
             inputs: &host.inbox,
             is_disk_low: false,
+            bytes_worth_freeing: replica.bytes_worth_freeing(),
             now,
             minute: 0,
         });

@@ -57,13 +57,21 @@ pub(super) fn alarm_problem(local: &LocalMember) -> Option<String> {
 }
 
 impl Warnings {
-    /// Logs that the quota has caused a compaction or is reached, and that a prefix is full.
+    /// Logs that the quota or a full disk has caused a compaction, that the quota is reached, and
+    /// that a prefix is full.
     pub(crate) fn warn_of_quota(&mut self, local: &LocalMember, maintenance: &mut Maintenance) {
         if self.quota.prefixes_at.is_none_or(|at| at.elapsed() >= LOG_INTERVAL)
             && let Some(text) = prefix_quota_problem(local)
         {
             self.quota.prefixes_at = Some(Instant::now());
             self.events.warn("prefix-quota", text);
+        }
+        if let Some(revision) = maintenance.take_disk_compaction() {
+            let text = format!(
+                "the disk is full; compacting the history at revision {revision}, so that writes \
+                 can continue. To keep the history, free space or enlarge the disk"
+            );
+            self.events.warn("disk-compaction", text);
         }
         let Some(quota) = maintenance.quota() else { return };
         if let Some(revision) = maintenance.take_quota_compaction()
