@@ -9,7 +9,7 @@ use serde_json::json;
 use super::archive::catch_up;
 use super::record::snapshot_of;
 use super::record_features::{force_snapshot, ok};
-use super::replay::{etcd_flags, hold, look, post, start_with_etcd_flags};
+use super::replay::{etcd_flags, look, post, start_with_etcd_flags};
 use super::rollback::value;
 use crate::cluster::{Cluster, eventually};
 use crate::http::{LIMIT, base64};
@@ -48,15 +48,15 @@ pub(super) fn value_files(_: &str, cluster: &mut Cluster) -> String {
 
 /// The directory of etcd 3.4 after a takeover, with the fence and with etcd's own files.
 pub(super) fn taken_over(_: &str, cluster: &mut Cluster) -> String {
-    take_over(cluster, "member/snap")
+    take_over(cluster, "member/snap", None)
 }
 
 /// The same after the fence has become a directory with a socket.
 pub(super) fn socket_fence(_: &str, cluster: &mut Cluster) -> String {
-    take_over(cluster, "member/snap/db")
+    take_over(cluster, "member/snap/db", None)
 }
 
-fn take_over(cluster: &Cluster, fence: &str) -> String {
+fn take_over(cluster: &Cluster, fence: &str, hold: Option<u32>) -> String {
     let call = |name: &str, request: serde_json::Value| {
         let (status, body) = post(cluster, "-", name, &request.to_string());
         assert_eq!(status, 200, "{name}: {body}");
@@ -71,7 +71,7 @@ fn take_over(cluster: &Cluster, fence: &str) -> String {
     put("app/a", &value(0, 1000));
     etcd.signal(Signal::TERM);
     etcd.wait();
-    let server = start_with_etcd_flags(cluster);
+    let server = start_with_etcd_flags(cluster, hold);
     put("app/b", "later");
     eventually("the fence", LIMIT, || cluster.server("s1").data().join(fence).metadata().ok());
     drop(server);
@@ -170,22 +170,21 @@ pub(super) fn parity(_: &str, cluster: &mut Cluster) -> String {
 
 /// [`value_files`] while the feature level is held at 4.
 pub(super) fn held_value_files(program: &str, cluster: &mut Cluster) -> String {
-    hold(cluster, Some(4));
+    cluster.server_mut("s1").hold_level(Some(4));
     let steps = value_files(program, cluster);
     let quota = "run quota set app/ --keys 99 -q\n";
     format!("hold 4\n{steps}{quota}hold -\nkill s1\nstart s1\n{quota}run show -o json\n")
 }
 
 /// [`taken_over`] while the feature level is held at 4, where the fence is a regular file.
-pub(super) fn held_taken_over(program: &str, cluster: &mut Cluster) -> String {
-    hold(cluster, Some(4));
-    let steps = taken_over(program, cluster);
+pub(super) fn held_taken_over(_: &str, cluster: &mut Cluster) -> String {
+    let steps = take_over(cluster, "member/snap", Some(4));
     let read = json!({ "key": base64("app/a") });
     format!("hold 4\n{steps}hold -\netcd s1\npost - kv/range {read}\n")
 }
 
 /// An archive of a cluster that was held at level 4. It is continued without the hold.
 pub(super) fn held_archive(program: &str, cluster: &mut Cluster) -> String {
-    hold(cluster, Some(4));
+    cluster.server_mut("s1").hold_level(Some(4));
     plain_archive(program, cluster)
 }

@@ -91,12 +91,15 @@ pub fn play(program: &str, kept: &Path, steps: &str) -> String {
     let (host, servers) = (host.parse().expect("a host"), servers.parse().expect("a number"));
     let mut place = ReservedCluster::new(program, directory, host, servers);
     let mut played = format!("{first}\n");
-    let mut with_etcd_flags = None;
+    let (mut with_etcd_flags, mut hold) = (None, None);
     for line in lines {
         played.push_str(&format!("{line}\n"));
         if line == "etcd s1" {
             drop(with_etcd_flags.take());
-            with_etcd_flags = Some(start_with_etcd_flags(&place.cluster));
+            with_etcd_flags = Some(start_with_etcd_flags(&place.cluster, hold));
+        } else if let Some(level) = line.strip_prefix("hold ") {
+            hold = level.parse().ok();
+            place.cluster.server_mut("s1").hold_level(hold);
         } else if let Some(result) = step(&mut place.cluster, line) {
             played.push_str(&format!("  {result}\n"));
         }
@@ -123,17 +126,11 @@ pub(super) fn etcd_flags(cluster: &Cluster) -> String {
 }
 
 /// The server is killed when the result is dropped.
-pub(super) fn start_with_etcd_flags(cluster: &Cluster) -> Background {
-    let server = cluster.background(&format!("kvctl etcd {}", etcd_flags(cluster)));
+pub(super) fn start_with_etcd_flags(cluster: &Cluster, hold: Option<u32>) -> Background {
+    let hold = hold.map(|level| format!("KVCTL_HOLD_FEATURE_LEVEL={level}")).unwrap_or_default();
+    let server = cluster.background(&format!("env {hold} kvctl etcd {}", etcd_flags(cluster)));
     server.wait_for_text("ready to serve client requests");
     server
-}
-
-/// Sets the hold on the feature level for the next start of s1, also with etcd's flags.
-pub(super) fn hold(cluster: &mut Cluster, level: Option<u32>) {
-    cluster.server_mut("s1").hold_level(level);
-    let value = level.map(|level| level.to_string()).unwrap_or_default();
-    cluster.set_variable("KVCTL_HOLD_FEATURE_LEVEL", &value);
 }
 
 /// Does one step; returns what came of it if that is to be noted.
@@ -157,10 +154,6 @@ fn step(cluster: &mut Cluster, line: &str) -> Option<String> {
         }
         "http" => {
             cluster.add_http_address(words[0]);
-            None
-        }
-        "hold" => {
-            hold(cluster, words[0].parse().ok());
             None
         }
         "flip" => {
