@@ -10,14 +10,29 @@ fn check(name: &str) {
     let kept = kept_as(name);
     assert!(!kept.is_empty(), "no release has kept {name}");
     for (path, steps) in kept {
-        // The one intended difference: the first write of a new cluster gets revision 2.
-        let steps = match path.ends_with("45441be/not-founded") {
-            true => steps.replace("revision\":1,", "revision\":2,"),
-            false => steps,
+        let steps = if path.ends_with("45441be/not-founded") {
+            // The first write of a new cluster gets revision 2.
+            steps.replace("revision\":1,", "revision\":2,")
+        } else if steps.contains(".0 kv/") {
+            // Its tokens have no expiry, so they end at level 6.
+            steps.replace("start s1\n", "hold 5\nstart s1\n")
+        } else {
+            steps
         };
         let differences = differences(&steps, &play(KVCTL, &path, &steps));
         assert!(differences.is_empty(), "{}:\n{}", path.display(), differences.join("\n"));
     }
+}
+
+#[test]
+fn an_idle_token_without_an_expiry_ends_when_the_level_rises() {
+    let (path, steps) = kept_as("users").remove(0);
+    let lines = Vec::from_iter(steps.lines());
+    let read = lines.windows(2).find(|it| it[1].starts_with("  200 ")).unwrap()[0];
+    // A fenced request needs level 6.
+    let raise = "user root:toor\nstart s1\nrun compact 2 --yes --fence a:1";
+    let played = play(KVCTL, &path, &format!("{}\nhttp s1\n{raise}\n{read}\n", lines[0]));
+    assert!(played.contains("\n  12 ") && played.contains("\n  401 "), "{played}");
 }
 
 /// A test for each name, so that they run side by side.

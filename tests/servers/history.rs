@@ -183,14 +183,14 @@ fn status_version_and_snapshots_name_the_feature_level() {
     cluster.server_mut("s3").kill();
     done(&cluster, "compact 3");
     let status = done(&cluster, "status -o json").json();
-    assert_eq!((&status["feature_level"], &status["held_back_by"]), (&json!(5), &json!([])));
+    assert_eq!((&status["feature_level"], &status["held_back_by"]), (&json!(6), &json!([])));
     assert_eq!([&status["history"]["oldest_revision"], &status["history"]["changes"]], [3, 4]);
     assert_eq!(status["members"][2]["feature_level_max"], Value::Null);
     let text = done(&cluster, "status").stdout;
     assert!(text.contains("cannot be downgraded") && text.contains("oldest revision 3"), "{text}");
-    assert!(done(&cluster, "version").stdout.ends_with("feature level 5\n"));
+    assert!(done(&cluster, "version").stdout.ends_with("feature level 6\n"));
     done(&cluster, "snapshot save saved");
-    assert_eq!(done(&cluster, "snapshot inspect saved -o json").json()["feature_level"], 5);
+    assert_eq!(done(&cluster, "snapshot inspect saved -o json").json()["feature_level"], 6);
 }
 
 const QUOTA: &str = "[history]\ncompaction = \"clients\"\n[limits]\nquota = \"256KiB\"\n";

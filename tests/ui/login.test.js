@@ -120,8 +120,29 @@ test("an ended login keeps an unsaved edit, but only for the same user", async (
   await button("Edit").click();
   assert.equal(await field("Value").inputValue(), "unsaved");
 
+  const [own] = await page.evaluate(() => Object.values(sessionStorage));
+  const body = JSON.stringify({ name: "root", password: PASSWORD });
+  const other = await fetch(`${cluster.url}v3/auth/authenticate`, { method: "POST", body });
   await button("Log out").click();
   await sees("This cluster requires a login.");
+  const statusWith = async (Authorization) =>
+    (await fetch(`${cluster.url}v1/kv`, { headers: { Authorization } })).status;
+  assert.equal(await statusWith(own), 401);
+  assert.equal(await statusWith((await other.json()).token), 200);
   assert.doesNotMatch(page.url() + (await page.content()), /app\/|unsaved/);
+  assert.equal(await page.evaluate(() => sessionStorage.length), 0);
+});
+
+test("a logout that the server refuses discards the token, and says so", async (t) => {
+  const cluster = await startWithAuth(t, ["read motd"]);
+  const keys = await openKeys(t, cluster);
+  const { page, button, sees } = keys;
+  await logIn(keys, "ana");
+  await button("Log out").waitFor();
+  const json = { error: { kind: "no_leader", message: "there is no leader" } };
+  await page.route("**/v1/token", (route) => route.fulfill({ status: 503, json }));
+  await button("Log out").click();
+  await sees("it may stay valid until it expires: there is no leader");
+  await sees("This cluster requires a login.");
   assert.equal(await page.evaluate(() => sessionStorage.length), 0);
 });

@@ -130,13 +130,13 @@ export async function* streamEvents(path, signal) {
 }
 
 /**
- * Exchanges a password for a token, which lasts until the tab is closed.
+ * Exchanges a password for a token, which this tab keeps until it is closed.
  * @param {string} name
  * @param {string} password
  */
 export async function logIn(name, password) {
   const options = { method: "POST", body: JSON.stringify({ name, password }) };
-  token = String(parseJson(await exchange("v3/auth/authenticate", options, null)).token);
+  token = String(parseJson(await exchange("v1/token", options, null)).token);
   storage()?.setItem(TOKEN_ITEM, token);
 }
 
@@ -146,7 +146,22 @@ export function resumeRequests() {
   apiEvents.dispatchEvent(new Event("login"));
 }
 
-export function forgetToken() {
+/**
+ * Forgets the token, and ends it in the cluster. Throws an `ApiError` if it may still be valid.
+ */
+export async function logOut() {
+  const sentToken = token;
+  // No further request starts, and the end of the open streams requests no login.
+  loginNeeded = true;
+  forgetToken();
+  try {
+    await exchange("v1/token", { method: "DELETE" }, sentToken);
+  } catch (error) {
+    if (!(error instanceof ApiError) || error.status !== 401) throw error;
+  }
+}
+
+function forgetToken() {
   token = null;
   storage()?.removeItem(TOKEN_ITEM);
 }

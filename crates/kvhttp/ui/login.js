@@ -3,7 +3,7 @@
 // the page, which leaves nothing of the previous user's data in the document or in memory.
 
 import {
-  ApiError, apiEvents, forgetToken, hasToken, logIn, requestJson, resumeRequests,
+  ApiError, apiEvents, hasToken, logIn, logOut, requestJson, resumeRequests, storage,
 } from "./api.js";
 import { el } from "./dom.js";
 
@@ -12,6 +12,9 @@ const RETRY_MS = 2000;
 const REQUIRED = "This cluster requires a login.";
 const ENDED = "Your login has ended. Log in again to continue where you were.";
 const SWITCH = "A login takes precedence over your client certificate.";
+
+/** Passes the reason for a failed logout to the reloaded page. */
+const FAILURE_ITEM = `kvctl-logout ${location.pathname}`;
 
 /**
  * Shows the user in `slot`, and the login form in place of `content` whenever a login is needed.
@@ -33,7 +36,7 @@ export function mountAccount(slot, content) {
     userName = user.name;
     const name = el("bdi", { class: "account-name", title: user.name }, user.name);
     const button = hasToken()
-      ? el("button", { class: "quiet", onclick: logOut }, "Log out")
+      ? el("button", { class: "quiet", onclick: leave }, "Log out")
       : el("button", { class: "quiet", onclick: () => showForm(SWITCH, true) }, "Log in");
     account.replaceChildren(...(user.auth ? [name, button] : []));
   }
@@ -69,10 +72,21 @@ export function mountAccount(slot, content) {
     showForm(hadToken ? ENDED : REQUIRED, false);
   });
   showUser();
+
+  const failure = storage()?.getItem(FAILURE_ITEM);
+  storage()?.removeItem(FAILURE_ITEM);
+  if (failure) {
+    const text = `This page has discarded your token, but it may stay valid until it expires: ${
+      failure}.`;
+    const notice = el("p", { class: "notice warn", role: "alert" }, text);
+    content.before(notice);
+    apiEvents.addEventListener("login", () => notice.remove(), { once: true });
+  }
 }
 
-function logOut() {
-  forgetToken();
+async function leave() {
+  document.body.hidden = true;
+  await logOut().catch((error) => storage()?.setItem(FAILURE_ITEM, error.message));
   startOver();
 }
 

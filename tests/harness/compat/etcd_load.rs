@@ -72,7 +72,7 @@ pub(super) fn start_secured(cluster: &mut Cluster) -> EtcdLoad {
     let config = fs::read_to_string(cluster.config()).expect("it was written");
     let tables = format!(
         "[tls]\ncert = {own:?}\nkey = {own:?}\nca = {ca_file:?}\nclient_ca = {ca_file:?}\n\
-         [tls.client]\ncert = {client:?}\nkey = {client:?}\n"
+         [tls.client]\ncert = {client:?}\nkey = {client:?}\n[auth]\ntoken_ttl = \"24h\"\n"
     );
     write("kv.toml", &(config + &tables));
     cluster.start_all();

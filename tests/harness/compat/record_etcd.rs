@@ -2,7 +2,8 @@
 //! function writes one directory and returns the steps that check it.
 //!
 //! As in [`record_features`](super::record_features), most write before a snapshot and after it.
-//! No fixture has a certificate or a `token_ttl`, so none depends on the date.
+//! No fixture depends on the date: none has a certificate, and the tokens are those of a release
+//! without a default `token_ttl`.
 
 use std::fs;
 use std::net::SocketAddrV4;

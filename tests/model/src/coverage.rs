@@ -3,7 +3,7 @@
 use kvstore::store::auth::AuthChange;
 
 /// The cases, by their names in the simulator's report.
-const NAMES: [&str; 24] = [
+const NAMES: [&str; 28] = [
     "lease_grant_repeated",
     "lease_id_taken",
     "lease_kept_by_a_set",
@@ -16,11 +16,15 @@ const NAMES: [&str; 24] = [
     "fence_without_its_key",
     "fence_with_an_old_token",
     "fence_fails_behind_another",
+    "fence_allows_a_revoke_or_compaction",
+    "fence_stops_a_revoke",
+    "fence_stops_a_compaction",
     "auth_enabled",
     "auth_disabled",
     "auth_user_deleted",
     "auth_password_changed",
     "auth_token_issued",
+    "auth_logout",
     "auth_role_revoked",
     "auth_permission_revoked",
     "auth_change_refused",
@@ -48,6 +52,7 @@ impl Coverage {
             AuthChange::DeleteUser(_) => "auth_user_deleted",
             AuthChange::SetPassword(..) => "auth_password_changed",
             AuthChange::AddToken(..) => "auth_token_issued",
+            AuthChange::RemovePrivateToken(_) => "auth_logout",
             AuthChange::RevokeRole(..) | AuthChange::DeleteRole(_) => "auth_role_revoked",
             AuthChange::RevokePermission(..) => "auth_permission_revoked",
             _ => return,

@@ -364,6 +364,12 @@ impl StoreModel {
             Action::CompactThrough(at) => return self.compact(*at, Revision(at.0 + 1)),
             Action::Grant(wanted, ttl) => return self.grant(*wanted, *ttl),
             Action::Revoke(id) => return self.revoke(*id),
+            Action::FencedCompact(at, fences) => {
+                return self.act_fenced(&Action::Compact(*at), fences);
+            }
+            Action::FencedRevoke(id, fences) => {
+                return self.act_fenced(&Action::Revoke(*id), fences);
+            }
             Action::Expire(grant) => return self.expire(*grant),
             Action::MarkMinute(minute) => {
                 self.counts.minutes += 1;

@@ -160,10 +160,16 @@ fn writes() -> Vec<Case> {
         case(4, txn(set(SetLease::None)), Write(Narrow)),
         case(4, txn(set(SetLease::Existing(lease()))), Write(Wide).after(keys)),
         case(4, txn(Transaction { comparisons, ..set(SetLease::None) }), ReadWrite(Wide)),
-        case(4, txn(Transaction { fences, ..set(SetLease::None) }), ReadWrite(Wide)),
+        case(
+            4,
+            txn(Transaction { fences: fences.clone(), ..set(SetLease::None) }),
+            ReadWrite(Wide),
+        ),
         case(4, action(Action::Compact(Revision(2))), Root),
         case(4, action(Action::Grant(None, Ttl::at_least(Duration::from_hours(1)).unwrap())), User),
         case(4, action(Action::Revoke(lease())), Write(Wide).after(keys)),
+        case(8, action(Action::FencedCompact(Revision(2), fences.clone())), Root),
+        case(8, action(Action::FencedRevoke(lease(), fences)), ReadWrite(Wide).after(keys)),
         case(3, action(Action::RaiseLevel(FeatureLevel::ETCD)), reserved),
         case(3, action(Action::CompactThrough(Revision(2))), reserved),
         case(3, action(Action::MarkMinute(1)), reserved),
@@ -278,7 +284,8 @@ fn assert_variants_covered(cases: &[Case]) {
     assert_covered!(changes, MemberChange: AddVoter AddLearner Promote Remove Replace);
     assert_covered!(operations, Operation: Set Delete DeletePrefix);
     assert_covered!(actions, Action:
-        RaiseLevel Txn Compact CompactThrough MarkMinute Grant Revoke Expire);
+        RaiseLevel Txn Compact CompactThrough MarkMinute Grant Revoke Expire FencedCompact
+        FencedRevoke);
     // `AuthRequest` cannot be matched exhaustively, so its variants are found by their tags.
     let decode =
         |body: Bytes| Some(std::mem::discriminant(&AuthCall::decode_body(&body).ok()?.request));

@@ -30,6 +30,8 @@ segment = "1MiB"
 [limits]
 value = "256KiB"
 request = "384KiB"
+[auth]
+token_ttl = "24h"
 [tls]
 cert = "server.crt"
 key = "server.key"

@@ -71,7 +71,8 @@ fn cases() -> Vec<Case> {
 }
 
 pub(crate) fn every_route_and_parameter_has_a_case(_: &mut Fixture) {
-    for route in kvhttp::rest_routes() {
+    // A login and a logout need no permission. `tests/servers/operations/rest/tokens.rs` has them.
+    for route in kvhttp::rest_routes().iter().filter(|route| route.path != "/v1/token") {
         let queries = cases().into_iter().filter_map(|(method, url, ..)| {
             let (path, query) = url.split_once('?').unwrap_or((url, ""));
             let has_key = route.path.ends_with('/') && path.starts_with(route.path);

@@ -3,6 +3,7 @@
 
 mod contention;
 mod examples;
+mod fences;
 mod leases;
 mod library;
 mod lock_command;

@@ -8,6 +8,7 @@ mod faults;
 mod keys;
 mod pages;
 mod streams;
+mod tokens;
 mod usage;
 
 use serde_json::Value;

@@ -186,4 +186,6 @@ pub(crate) struct CompactArgs {
     /// Oldest revision to keep
     #[arg(value_name = "REV", value_parser = clap::value_parser!(u64).range(1..))]
     pub(crate) revision: u64,
+    #[command(flatten)]
+    pub(crate) fences: super::lease::FenceArgs,
 }

@@ -93,6 +93,8 @@ Exits with code 4 if the lease does not exist.")]
         /// Retry a write whose outcome is unknown, using the request ID from its error message
         #[arg(long, value_name = "ID")]
         request: Option<RequestId>,
+        #[command(flatten)]
+        fences: FenceArgs,
     },
     /// Show the remaining TTL and the keys of a lease
     #[command(

@@ -287,16 +287,27 @@ error and reports its line number.")]
 }
 
 impl Command {
-    /// Its options about fences, if it writes keys.
+    /// Its options about fences, if it can be fenced.
     pub(crate) fn fence_args(&self) -> Option<&lease::FenceArgs> {
         match self {
             Command::Set(SetArgs { fences, .. })
             | Command::Cas(CasArgs { fences, .. })
             | Command::Del(DelArgs { fences, .. })
             | Command::Txn(TxnArgs { fences, .. })
+            | Command::Compact(CompactArgs { fences, .. })
+            | Command::Lease(LeaseArgs { command: LeaseCommand::Revoke { fences, .. } })
             | Command::Revert(RevertArgs { fences, .. })
             | Command::Import(ImportArgs { fences, .. }) => Some(fences),
             _ => None,
+        }
+    }
+
+    /// Whether `KVCTL_FENCE` applies to it. The changes that cannot be fenced are then refused.
+    pub(crate) fn inherits_fences(&self) -> bool {
+        use Command::{Auth, Bench, Member, Quota, Role, User};
+        match self.fence_args() {
+            Some(args) => !args.no_fence,
+            None => matches!(self, User(_) | Role(_) | Auth(_) | Quota(_) | Member(_) | Bench(_)),
         }
     }
 

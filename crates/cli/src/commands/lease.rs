@@ -35,10 +35,16 @@ pub(super) async fn run(context: &CommandContext, command: LeaseCommand) -> Resu
             context.note(&format!("keeping lease {id} alive; press Ctrl-C to stop renewing it"));
             Err(guard.lost().await.into())
         }
-        LeaseCommand::Revoke { id, request } => {
+        LeaseCommand::Revoke { id, request, .. } => {
             let call = client.revoke_lease(id);
             let call = if let Some(request) = request { call.request_id(request) } else { call };
-            let deleted = call.await.map_err(not_found)?;
+            let revoked = call.await;
+            let is_lost = revoked.as_ref().is_err_and(|it| it.kind() == ErrorKind::LeaseLost);
+            if is_lost && !context.fences().is_empty() {
+                // An empty transaction tells a lost lock from a missing lease.
+                let _ = client.txn().await?;
+            }
+            let deleted = revoked.map_err(not_found)?;
             if deleted.keys > 0 {
                 super::write::warn_if_oversized(context, deleted.revision).await;
             }

@@ -56,10 +56,8 @@ pub(crate) async fn run_until(
     mut command: Command,
     line: &TypedCommand,
 ) -> Result<(), Failure> {
-    let (typed, inherited) = match command.fence_args() {
-        Some(args) if !args.no_fence => (args.fence.clone(), inherited_fences()?),
-        args => (args.map(|args| args.fence.clone()).unwrap_or_default(), Vec::new()),
-    };
+    let typed = command.fence_args().map(|args| args.fence.clone()).unwrap_or_default();
+    let inherited = if command.inherits_fences() { inherited_fences()? } else { Vec::new() };
     // A repetition may be typed where the variable is not set, and must be the same write.
     let line = &line.with_fences(&inherited);
     let context = &context.fenced([typed, inherited].concat());
@@ -72,6 +70,11 @@ pub(crate) async fn run_until(
     let condition = write::condition_of(&command);
     let undertaking = Undertaking::new(context, &command);
     let result = match command {
+        // Fenced writes are transactions, so they would measure something else.
+        Command::Bench(_) if !context.fences().is_empty() => {
+            Err(Failure::usage("a benchmark cannot be fenced")
+                .hint("to run it even if the lock is lost, unset KVCTL_FENCE"))
+        }
         Command::Bench(args) => bench::run(context, args, given_up).await,
         Command::Import(args) => import::run(context, args, given_up).await,
         Command::Txn(args) => txn::run(context, args, line, given_up).await,

@@ -42,6 +42,7 @@ fn missing_leader_key() -> Status {
 
 async fn campaign(call: Call, request: CampaignRequest) -> Result<CampaignResponse, Status> {
     let CampaignRequest { name, lease: requested_lease, value } = request;
+    let call = call.lasting().await;
     let lease = queue::lease_or_new(&call, requested_lease).await?;
     let mut place = Place::join(&call, &name, lease, value.clone()).await?;
     let leader = LeaderKey { name, key: place.key.clone(), rev: place.revision, lease };

@@ -19,6 +19,7 @@ pub(crate) fn routes(routes: &mut Routes) {
 }
 
 async fn lock(call: Call, request: LockRequest) -> Result<LockResponse, Status> {
+    let call = call.lasting().await;
     let lease = queue::lease_or_new(&call, request.lease).await?;
     let mut place = Place::join(&call, &request.name, lease, Bytes::new()).await?;
     let first = place.wait_until_first(&call).await;

@@ -11,6 +11,7 @@
 //! | `context.rs` | a parsed request, and its caller |
 //! | `get.rs`, `write.rs`, `pages.rs`, `usage.rs` | the handlers for keys |
 //! | `status.rs`, `cluster.rs`, `commands.rs`, `user.rs` | reports on the cluster and the caller |
+//! | `token.rs` | login and logout |
 //! | `activity.rs` | what the clients of the cluster do |
 //! | `watch.rs`, `events.rs`, `sse.rs` | the handlers with server-sent events |
 //! | `response.rs`, `error.rs` | response bodies, and errors with their status codes |
@@ -32,6 +33,7 @@ mod response;
 mod routes;
 mod sse;
 mod status;
+mod token;
 mod url;
 mod usage;
 mod user;
@@ -100,7 +102,10 @@ async fn route(
     }
     let (route, key) = routes::find(&head.method, head.uri.path())?;
     let query = url::Query::parse(head.uri.query().unwrap_or_default(), route.parameters)?;
-    let context = Context::new(worker, head, query).await?;
+    let mut context = Context::new(worker, head, query).await?;
+    if matches!(route.endpoint, Endpoint::Watch | Endpoint::Events) {
+        context.call = context.call.lasting().await;
+    }
     let response = match route.endpoint {
         Endpoint::Get => get::get(&context, key).await,
         Endpoint::Put => write::put(&context, key, body).await,
@@ -112,6 +117,8 @@ async fn route(
         Endpoint::Status => status::status(&context).await,
         Endpoint::Cluster => cluster::cluster(&context).await,
         Endpoint::User => user::user(&context).await,
+        Endpoint::LogIn => token::log_in(&context, body).await,
+        Endpoint::LogOut => token::log_out(&context).await,
         Endpoint::Events => return events::events(context).await,
         Endpoint::Activity => activity::activity(&context).await,
     }?;

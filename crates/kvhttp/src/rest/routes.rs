@@ -32,11 +32,13 @@ pub(super) enum Endpoint {
     Status,
     Cluster,
     User,
+    LogIn,
+    LogOut,
     Events,
     Activity,
 }
 
-pub(crate) static ROUTES: [RestRoute; 12] = [
+pub(crate) static ROUTES: [RestRoute; 14] = [
     route("GET", "/v1/kv/", Endpoint::Get, &["rev", "stale"]),
     route("PUT", "/v1/kv/", Endpoint::Put, &["ttl", "fence"]),
     route("DELETE", "/v1/kv/", Endpoint::Delete, &["fence"]),
@@ -68,6 +70,8 @@ pub(crate) static ROUTES: [RestRoute; 12] = [
     route("GET", "/v1/status", Endpoint::Status, &[]),
     route("GET", "/v1/cluster", Endpoint::Cluster, &["local"]),
     route("GET", "/v1/user", Endpoint::User, &[]),
+    route("POST", "/v1/token", Endpoint::LogIn, &[]),
+    route("DELETE", "/v1/token", Endpoint::LogOut, &[]),
     route("GET", "/v1/events", Endpoint::Events, &[]),
     route("GET", "/v1/activity", Endpoint::Activity, &["long"]),
 ];
@@ -114,7 +118,7 @@ pub(super) fn allowed(path: &str) -> Result<HeaderValue, Error> {
     // The kind is not `not_found`, so that a script cannot take a typo for a missing key.
     HeaderValue::try_from(methods).ok().filter(|it| !it.is_empty()).ok_or_else(|| {
         let known = "/v1/kv/KEY, /v1/kv, /v1/history, /v1/usage, /v1/watch, /v1/status, \
-                     /v1/cluster, /v1/activity, /v1/user or /v1/events";
+                     /v1/cluster, /v1/activity, /v1/user, /v1/token or /v1/events";
         let error = Error::usage(format!("unknown path {}; use {known}", quoted(path)));
         error.with_status(StatusCode::NOT_FOUND)
     })

@@ -54,7 +54,7 @@ pub(super) async fn delete(context: &Context, key: Bytes) -> Result<Response<Res
 
 /// Reads the body. Its memory is reserved as it arrives, so that a client cannot claim memory by
 /// announcing a length.
-async fn read_value(
+pub(super) async fn read_value(
     context: &Context,
     body: &mut RequestBody,
 ) -> Result<(Bytes, Reservation), Error> {

@@ -54,6 +54,11 @@ impl Call {
         Call { caller, jwt, ..self }
     }
 
+    /// Prepares a call that can last for hours; see [`Handle::lasting_caller`].
+    pub(crate) async fn lasting(self) -> Call {
+        Call { caller: self.handle().lasting_caller(self.caller()).await, ..self }
+    }
+
     /// Fails if the call began with a JWT that has since expired or been revoked.
     pub(crate) async fn check_jwt(&self) -> Result<(), ServiceError> {
         match &self.jwt {

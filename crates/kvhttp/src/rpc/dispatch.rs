@@ -122,8 +122,10 @@ pub(crate) async fn dispatch<S: RequestSource>(
                 () = stopping(&worker.handle, STOP_GRACE) => Err(errors::timed_out()),
             };
         }
-        Handler::ServerStream(handler) => handler(call, check(source.only().await?).await?),
-        Handler::Bidirectional(handler) => handler(call, requests(route, source)),
+        Handler::ServerStream(handler) => {
+            handler(call.lasting().await, check(source.only().await?).await?)
+        }
+        Handler::Bidirectional(handler) => handler(call.lasting().await, requests(route, source)),
     };
     let counted_route = Rc::clone(route);
     let (handle, route) = (worker.handle.clone(), Rc::clone(route));

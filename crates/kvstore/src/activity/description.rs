@@ -158,8 +158,10 @@ impl Subject {
             Mutation::DeletePrefix(prefix) => of_key("delete", Keys::Prefix, prefix),
             Mutation::Txn(txn) => Subject::of_txn(&txn.tree),
             Mutation::Grant(lease, _) => Subject { lease, ..Subject::write("lease-grant") },
-            Mutation::Revoke(id) => Subject { lease: Some(id), ..Subject::write("lease-revoke") },
-            Mutation::Compact(revision, _) => Subject::write("compact").with_detail(revision),
+            Mutation::Revoke(id, _) => {
+                Subject { lease: Some(id), ..Subject::write("lease-revoke") }
+            }
+            Mutation::Compact(revision, ..) => Subject::write("compact").with_detail(revision),
             Mutation::Auth(change) => Subject::write("auth").with_detail(change),
             Mutation::RaiseAlarm(it) => Subject::write("alarm").with_detail(format!("raise {it}")),
             Mutation::ClearAlarm(it) => Subject::write("alarm").with_detail(format!("clear {it}")),

@@ -1,8 +1,7 @@
 //! The calls that manage users and roles.
 
-use super::client::Client;
+use super::client::{Client, refuse_fences};
 use super::error::Error;
-use crate::client::Transport;
 use crate::store::Keys;
 use crate::store::auth::{Permission, PermissionKind};
 use crate::wire::auth::{AuthRequest, AuthResponse, Secret};
@@ -12,7 +11,7 @@ impl Client {
     /// Returns the calls that manage users and roles.
     #[must_use]
     pub fn auth(&self) -> Auth {
-        Auth { transport: self.transport.clone() }
+        Auth { client: self.clone() }
     }
 }
 
@@ -34,10 +33,10 @@ impl Client {
 ///
 /// [`Error::auth_error`] tells why a call was refused, for example because the user exists. A
 /// change has no request ID: after [`Unknown`](crate::ErrorKind::Unknown), read the user or the
-/// role to learn whether it was applied.
+/// role to learn whether it was applied. A [fenced](Client::fenced) client refuses all changes.
 #[derive(Clone, Debug)]
 pub struct Auth {
-    transport: Transport,
+    client: Client,
 }
 
 /// The result of [`Auth::status`].
@@ -188,7 +187,11 @@ impl Auth {
     }
 
     async fn call(&self, request: AuthRequest) -> Result<AuthResponse, Error> {
-        match self.transport.manage_auth(&request).await {
+        use AuthRequest::{GetRole, GetUser, ListRoles, ListUsers, Status};
+        if !matches!(request, Status | ListUsers | GetUser(_) | ListRoles | GetRole(_)) {
+            refuse_fences(&self.client.fences, "users, roles or auth")?;
+        }
+        match self.client.transport.manage_auth(&request).await {
             Ok(response) => Ok(response?),
             Err(error) => Err(Error::of_auth_call(error)),
         }

@@ -42,9 +42,10 @@ pub struct Client {
 
 /// Fencing and request IDs.
 impl Client {
-    /// Returns a client with an additional fence. Its sets, deletes and transactions are applied
-    /// only while all its fences hold, and otherwise fail with [`LeaseLost`](ErrorKind::LeaseLost).
-    /// Acquiring a lock is also fenced; lease calls and compactions are not.
+    /// Returns a client with an additional fence. Its sets, deletes, transactions, lease revokes
+    /// and compactions are applied only while all its fences hold, and otherwise fail with
+    /// [`LeaseLost`](ErrorKind::LeaseLost). Acquiring a lock is also fenced. Changes of users and
+    /// roles cannot be fenced, and fail with [`Usage`](ErrorKind::Usage).
     ///
     /// Setting a fence's own key keeps that key's lease. Moving the key of a lock to another lease
     /// fails with [`Usage`](ErrorKind::Usage).
@@ -55,6 +56,11 @@ impl Client {
             fenced.fences.insert(place, fence);
         }
         fenced
+    }
+
+    /// The same client without fences, which cleans up its own keys and leases after a lost lock.
+    pub(super) fn unfenced(&self) -> Client {
+        Client { transport: self.transport.clone(), fences: Vec::new() }
     }
 
     /// Reserves a request ID for a write that has not been sent yet.
@@ -104,4 +110,15 @@ impl Client {
         tokio::time::sleep(RETRY_AFTER).await;
         Ok(())
     }
+}
+
+/// Refuses a change of `subject` that the cluster would apply even if one of these fences failed.
+pub(super) fn refuse_fences(fences: &[Fence], subject: &str) -> Result<(), Error> {
+    if fences.is_empty() {
+        return Ok(());
+    }
+    Err(Error::usage(format!(
+        "a change of {subject} cannot be fenced; to make it even if the lock is lost, unset \
+         KVCTL_FENCE or use a client without fences"
+    )))
 }

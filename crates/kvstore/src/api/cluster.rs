@@ -1,9 +1,9 @@
 //! What operators ask a cluster, for `kvctl`.
 
-use super::client::Client;
+use super::client::{Client, refuse_fences};
 use super::error::Error;
 use crate::client::{ClusterStatus, Endpoint, ServerCondition, Transport};
-use crate::store::Revision;
+use crate::store::{Fence, Revision};
 use crate::wire::admin::{Changed, MemberChange, Transferred};
 use crate::wire::details::DetailReport;
 use crate::wire::feed::FeedPage;
@@ -16,7 +16,7 @@ impl Client {
     #[doc(hidden)]
     #[must_use]
     pub fn cluster(&self) -> Cluster {
-        Cluster { transport: self.transport.clone() }
+        Cluster { transport: self.transport.clone(), fences: self.fences.clone() }
     }
 }
 
@@ -24,6 +24,7 @@ impl Client {
 #[derive(Clone, Debug)]
 pub struct Cluster {
     transport: Transport,
+    fences: Vec<Fence>,
 }
 
 impl Cluster {
@@ -46,6 +47,7 @@ impl Cluster {
     /// One of the kind [`Unknown`](crate::ErrorKind::Unknown) has no name to repeat the change: the
     /// [status](Self::status) tells what became of it.
     pub async fn change_members(&self, change: MemberChange) -> Result<Changed, Error> {
+        refuse_fences(&self.fences, "members")?;
         Ok(self.transport.change_members(change).await?)
     }
 

@@ -20,7 +20,8 @@ impl Client {
     }
 
     /// Discards the history before a revision. The cluster also compacts automatically, by age and
-    /// size. Compacting an already compacted revision succeeds.
+    /// size. Compacting an already compacted revision succeeds. A [fenced](Client::fenced)
+    /// compaction needs feature level 6.
     pub fn compact(&self, revision: Revision) -> Compact {
         Compact::new(self, revision)
     }
@@ -203,14 +204,14 @@ impl HistoryStream {
 #[derive(Clone, Debug)]
 #[must_use = "a call does nothing until it is awaited"]
 pub struct Compact {
-    client: Transport,
+    client: Client,
     revision: Revision,
     options: WriteOptions,
 }
 
 impl Compact {
     fn new(client: &Client, revision: Revision) -> Compact {
-        Compact { client: client.transport.clone(), revision, options: WriteOptions::default() }
+        Compact { client: client.clone(), revision, options: WriteOptions::default() }
     }
 
     /// Sets the timeout of this call.
@@ -226,8 +227,12 @@ impl IntoFuture for Compact {
 
     fn into_future(self) -> Self::IntoFuture {
         Box::pin(async move {
-            let action = Action::Compact(self.revision);
-            match store_answer(self.client.act(&action, self.options).await?)? {
+            let Client { transport, fences } = self.client;
+            let action = match fences.is_empty() {
+                true => Action::Compact(self.revision),
+                false => Action::FencedCompact(self.revision, fences),
+            };
+            match store_answer(transport.act(&action, self.options).await?)? {
                 StoreAnswer::Compacted(revision) => Ok(revision),
                 _ => Err(Error::wrong_answer_to_write()),
             }

@@ -1,6 +1,6 @@
 //! The calls of `kvctl top` and `kvctl quota`.
 
-use super::client::Client;
+use super::client::{Client, refuse_fences};
 use super::error::Error;
 use crate::store::prefix_quota::{QuotaChange, QuotaStatus};
 use crate::wire::activity::ClusterActivity;
@@ -21,6 +21,7 @@ impl Client {
     /// The change is denied or impossible, or no server could serve the request.
     #[doc(hidden)]
     pub async fn quotas(&self, change: Option<&QuotaChange>) -> Result<Vec<QuotaStatus>, Error> {
+        change.map_or(Ok(()), |_| refuse_fences(&self.fences, "quotas"))?;
         Ok(self.transport.quotas(change).await?.0)
     }
 }

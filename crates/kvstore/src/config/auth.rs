@@ -14,8 +14,8 @@ pub(super) const JWT_ALGORITHMS: [&str; 13] = [
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct AuthConfig {
-    /// How long a token that this server issues is valid. By default, tokens do not expire.
-    pub token_ttl: Option<Duration>,
+    /// How long a token that this server issues is valid.
+    pub token_ttl: Duration,
     /// Whether each use of a token makes it valid on this server for another `token_ttl`.
     pub extend_tokens: bool,
     /// Whether this server accepts passwords.
@@ -29,6 +29,8 @@ pub struct AuthConfig {
 }
 
 impl AuthConfig {
+    /// The default `token_ttl`, as in etcd.
+    pub const TOKEN_TTL_DEFAULT: Duration = Duration::from_mins(5);
     /// The default and lowest `bcrypt_cost`. It is etcd's default too.
     pub const COST_DEFAULT: u32 = 10;
     /// The highest cost that bcrypt has.
@@ -38,8 +40,8 @@ impl AuthConfig {
 impl Default for AuthConfig {
     fn default() -> AuthConfig {
         AuthConfig {
-            token_ttl: None,
-            extend_tokens: false,
+            token_ttl: AuthConfig::TOKEN_TTL_DEFAULT,
+            extend_tokens: true,
             password_login: true,
             bcrypt_cost: AuthConfig::COST_DEFAULT,
             jwt: None,

@@ -53,7 +53,7 @@ impl FullConfig {
         settings.add("http.traces_per_million", tracing.per_million);
         settings.add("http.trace_service", &tracing.service);
         settings.add_optional("http.trace_instance", tracing.instance.as_ref());
-        settings.add_optional("auth.token_ttl", self.auth.token_ttl.map(Time));
+        settings.add("auth.token_ttl", Time(self.auth.token_ttl));
         settings.add("auth.extend_tokens", self.auth.extend_tokens);
         settings.add("auth.password_login", self.auth.password_login);
         settings.add("auth.bcrypt_cost", self.auth.bcrypt_cost);

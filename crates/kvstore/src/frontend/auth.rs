@@ -8,7 +8,7 @@ use tokio::task::spawn_blocking;
 
 use super::handle::{Handle, into_view};
 use super::passwords::check_hash;
-use super::tokens::{Login, Token};
+use super::tokens::{Login, Token, digest_of};
 use crate::activity::{InFlight, Subject};
 use crate::service::{
     Admin, Caller, ErrorKind, Operation, Response, ResponseBody, Scope, ServiceError,
@@ -51,7 +51,8 @@ impl Handle {
         Ok(Some(Caller::Login(self.verify(auth, (user, password), deadline).await?)))
     }
 
-    /// Verifies a password, and returns a token that works on every member.
+    /// Verifies a password, and returns a token that works on every member. Other logins of the
+    /// user may get the same token.
     ///
     /// # Errors
     /// As for [`log_in`](Self::log_in) and [`call`](Self::call), or auth is disabled.
@@ -61,10 +62,7 @@ impl Handle {
         timeout: Duration,
     ) -> Result<Stamped<Secret>, ServiceError> {
         let deadline = self.now() + timeout;
-        let auth = Arc::clone(self.read_auth(Caller::Server, Scope::Root, timeout).await?.0.auth());
-        if !auth.is_enabled() {
-            return Err(AuthError::NotEnabled.into());
-        }
+        let auth = self.enabled_auth(timeout).await?;
         let claims = Login { user: credentials.0.to_owned(), auth_revision: auth.revision() };
         let login = self.verify(auth, credentials, deadline).await?;
         // Concurrent logins wait here for the token of the first one.
@@ -81,6 +79,58 @@ impl Handle {
             issued.insert(login, (index.0, token.clone()), &view);
         }
         Ok((token.text, term, revision))
+    }
+
+    /// Like [`issue_token`](Self::issue_token), with a token that no other login gets, so that
+    /// [`log_out`](Self::log_out) can end it. Below feature level 6, the token is a shared one.
+    ///
+    /// # Errors
+    /// As for [`issue_token`](Self::issue_token).
+    pub async fn issue_private_token(
+        &self,
+        credentials: (&str, Secret),
+        timeout: Duration,
+    ) -> Result<Secret, ServiceError> {
+        let deadline = self.now() + timeout;
+        let auth = self.enabled_auth(timeout).await?;
+        if self.state().level < FeatureLevel::FENCES {
+            return Ok(self.issue_token(credentials, self.time_until(deadline)).await?.0);
+        }
+        let login = self.verify(auth, credentials, deadline).await?;
+        let token = Token::new(self.login_policy().token_lifetime)?;
+        let change = AuthChange::AddPrivateToken(login, token.digest());
+        self.propose_auth(Caller::Server, change, self.time_until(deadline)).await?;
+        Ok(token.text)
+    }
+
+    /// Ends a private token on every member. It may have expired on this server while another one
+    /// still extends it.
+    ///
+    /// # Errors
+    /// As for [`call`](Self::call), or the token is not a private token that the store has.
+    pub async fn log_out(&self, token: &[u8], timeout: Duration) -> Result<(), ServiceError> {
+        let (deadline, digest) = (self.now() + timeout, digest_of(token));
+        let auth = self.enabled_auth(timeout).await?;
+        let caller = match auth.user_of(&Caller::Token(digest)) {
+            Ok(user) if user.has_private_token(digest) => {
+                let change = AuthChange::RemovePrivateToken(digest);
+                let timeout = self.time_until(deadline);
+                return self.propose_auth(Caller::Server, change, timeout).await.map(drop);
+            }
+            Ok(_) => Caller::Token(digest),
+            // A displaced token or a JWT is valid although the store does not have it.
+            Err(_) => self.token_caller(token).await?,
+        };
+        auth.user_of(&caller)?;
+        let message = "other logins may share this token, so a logout cannot end it; that needs a \
+                       token from POST /v1/token, at feature level 6";
+        Err(ServiceError::not_applied(ErrorKind::Invalid, message))
+    }
+
+    /// The current users and roles, unless auth is disabled.
+    async fn enabled_auth(&self, timeout: Duration) -> Result<Arc<Auth>, ServiceError> {
+        let auth = Arc::clone(self.read_auth(Caller::Server, Scope::Root, timeout).await?.0.auth());
+        if auth.is_enabled() { Ok(auth) } else { Err(AuthError::NotEnabled.into()) }
     }
 
     async fn new_token(&self, login: Login) -> Result<Token, ServiceError> {

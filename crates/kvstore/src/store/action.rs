@@ -1,15 +1,16 @@
-//! The commands that need a feature level, and what applying any command gives. Released programs
-//! match on [`Operation`](super::Operation) and [`Reply`], so these have types of their own.
+//! The commands of the binary protocol that need a feature level, and what applying any command
+//! gives.
 //!
 //! ```text
 //! u8 version (2) | Option<SessionTag> | Action          the last two in postcard
 //! ```
 
 use super::command::{ACTION_VERSION, SessionTag};
+use super::fence::Fence;
 use super::lease::{Grant, LEASES_MAX, LeaseId, Ttl};
 use super::level::FeatureLevel;
 use super::reply::{Reply, Revision};
-use super::txn::{COMPARED_KEYS_MAX, Transaction, TxnOutcome};
+use super::txn::{COMPARED_KEYS_MAX, TXN_LIST_MAX, Transaction, TxnOutcome};
 use crate::store::codec;
 use bytes::{BufMut, Bytes, BytesMut};
 use serde::{Deserialize, Serialize};
@@ -35,6 +36,16 @@ pub enum Action {
     Revoke(LeaseId),
     /// The same for a lease whose time is over. Only a leader proposes it.
     Expire(Grant),
+    /// Like [`Compact`](Action::Compact), if all of these fences hold.
+    FencedCompact(
+        Revision,
+        #[serde(deserialize_with = "codec::at_most::<TXN_LIST_MAX, _, _>")] Vec<Fence>,
+    ),
+    /// Like [`Revoke`](Action::Revoke), if all of these fences hold.
+    FencedRevoke(
+        LeaseId,
+        #[serde(deserialize_with = "codec::at_most::<TXN_LIST_MAX, _, _>")] Vec<Fence>,
+    ),
 }
 
 /// What applying a command gives. Sessions keep it for retries, so it has a fixed size.
@@ -87,7 +98,7 @@ pub enum Rejection {
     /// The level was not raised before this entry.
     #[error("the cluster's feature level is too low for this request; see `kvctl help upgrade`")]
     LevelTooLow,
-    /// The fence at this place among those of a transaction does not hold.
+    /// The fence at this place among those of a command does not hold.
     #[error("the lock is no longer held, so nothing was written")]
     FenceFailed(u32),
     /// There is no lease with this id.
@@ -113,6 +124,7 @@ impl Action {
         match self {
             Action::Grant(..) | Action::Revoke(_) | Action::Expire(_) => FeatureLevel::LEASES,
             Action::Txn(txn) if txn.sets_leases() => FeatureLevel::LEASES,
+            Action::FencedCompact(..) | Action::FencedRevoke(..) => FeatureLevel::FENCES,
             _ => FeatureLevel::HISTORY,
         }
     }
@@ -152,6 +164,14 @@ impl fmt::Display for Action {
             Action::Grant(None, ttl) => write!(formatter, "lease grant {ttl}"),
             Action::Grant(Some(id), ttl) => write!(formatter, "lease grant {ttl} as {id}"),
             Action::Revoke(id) => write!(formatter, "lease revoke {id}"),
+            Action::FencedCompact(revision, fences) => {
+                write!(formatter, "compact {revision}")?;
+                fences.iter().try_for_each(|fence| write!(formatter, " --fence {fence}"))
+            }
+            Action::FencedRevoke(id, fences) => {
+                write!(formatter, "lease revoke {id}")?;
+                fences.iter().try_for_each(|fence| write!(formatter, " --fence {fence}"))
+            }
             Action::Expire(grant) => write!(formatter, "lease {} expires", grant.id),
             Action::MarkMinute(minute) => {
                 write!(formatter, "time {:02}:{:02} UTC", minute / 60 % 24, minute % 60)

@@ -164,7 +164,7 @@ impl Conversion {
     /// Compacts the history.
     pub fn compact(&mut self, revision: Revision) {
         // No compaction exceeds a limit.
-        let _ = self.execute(&Mutation::Compact(revision, Compaction::Strict));
+        let _ = self.execute(&Mutation::Compact(revision, Compaction::Strict, Vec::new()));
     }
 
     /// Grants a lease.
@@ -178,7 +178,7 @@ impl Conversion {
     /// Revokes a lease.
     pub fn revoke(&mut self, id: LeaseId) {
         // No revocation exceeds a limit.
-        let _ = self.apply_next(&Mutation::Revoke(id));
+        let _ = self.apply_next(&Mutation::Revoke(id, Vec::new()));
     }
 
     /// Changes users or roles.

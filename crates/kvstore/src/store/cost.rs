@@ -56,9 +56,9 @@ impl Store {
                 sum_work(keyspace.range(&range).map(|it| (it, Access::Metadata)), limit)
             }
             Mutation::Txn(txn) => keyspace.txn_work(&txn.tree, limit),
-            Mutation::Revoke(id) => keyspace.lease_work(*id, limit),
+            Mutation::Revoke(id, _) => keyspace.lease_work(*id, limit),
             Mutation::Expire(grant) => keyspace.lease_work(grant.id, limit),
-            Mutation::Compact(revision, Compaction::Strict) => {
+            Mutation::Compact(revision, Compaction::Strict, _) => {
                 let history = keyspace.history().filter(|_| self.level >= FeatureLevel::PURGE);
                 let bytes = history.map_or(0, |history| history.replaced_bytes_max(*revision));
                 COMPACTION_WORK + bytes / DROPPED_BYTES_PER_UNIT
@@ -217,7 +217,7 @@ impl Mutation<'_> {
             Mutation::Delete(..)
             | Mutation::DeletePrefix(_)
             | Mutation::LargeTxn(_)
-            | Mutation::Revoke(_)
+            | Mutation::Revoke(..)
             | Mutation::Expire(_)
             | Mutation::Compact(..)
             | Mutation::UploadPart(_)

@@ -192,9 +192,13 @@ impl Executor<'_> {
                 return outcome.map(WriteOutcome::Txn);
             }
             Mutation::Grant(id, ttl) => return Ok(keyspace.grant(self.seed, id, ttl)?),
-            Mutation::Revoke(id) => return Ok(keyspace.revoke(id)?),
+            Mutation::Revoke(id, ref fences) => {
+                keyspace.check_fences(fences)?;
+                return Ok(keyspace.revoke(id)?);
+            }
             Mutation::Expire(grant) => return Ok(keyspace.expire(grant)?),
-            Mutation::Compact(revision, kind) => {
+            Mutation::Compact(revision, kind, ref fences) => {
+                keyspace.check_fences(fences)?;
                 return Ok(compact(keyspace, (revision, kind), *self.level)?);
             }
             Mutation::UploadPart(ref part) => {

@@ -1,5 +1,5 @@
-//! The commands of feature level 3 and above. Released programs match on
-//! [`Action`](super::Action), so it cannot get new variants.
+//! The commands of feature level 3 and above that the binary protocol does not accept from clients,
+//! unlike an [`Action`](super::Action).
 //!
 //! ```text
 //! u8 version (3) | Option<SessionTag> | Extension          the last two in postcard
@@ -73,8 +73,8 @@ impl Extension {
             | Extension::Txn(_)
             | Extension::Compact(_)
             | Extension::SetClientUrls(..)
-            | Extension::Auth(_)
             | Extension::SetAttributes(..) => FeatureLevel::ETCD,
+            Extension::Auth(change) => change.level(),
             Extension::UploadPart(_)
             | Extension::LargeTxn(_)
             | Extension::RaiseAlarm(_)

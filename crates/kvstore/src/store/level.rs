@@ -22,8 +22,10 @@ impl FeatureLevel {
     /// Compactions of etcd's API that also drop the values which their own revision has replaced,
     /// and quotas of prefixes.
     pub const PURGE: FeatureLevel = FeatureLevel(5);
+    /// Fenced revokes and compactions, and tokens that a logout ends.
+    pub const FENCES: FeatureLevel = FeatureLevel(6);
     /// The highest level that this program can apply.
-    pub const SUPPORTED: FeatureLevel = FeatureLevel::PURGE;
+    pub const SUPPORTED: FeatureLevel = FeatureLevel::FENCES;
 }
 
 impl fmt::Display for FeatureLevel {

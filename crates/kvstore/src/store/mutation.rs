@@ -52,14 +52,14 @@ pub enum Mutation<'a> {
     LargeTxn(Box<LargeTxn>),
     /// Grants a lease with this ID, or with one that the store chooses.
     Grant(Option<LeaseId>, Ttl),
-    /// Ends a lease, and deletes its keys.
-    Revoke(LeaseId),
-    /// The same for a lease whose time is over.
+    /// Ends a lease and deletes its keys, if the fences hold.
+    Revoke(LeaseId, Vec<Fence>),
+    /// Ends a lease whose time is over.
     Expire(Grant),
     /// Records the remaining time of leases.
     CheckpointLeases(Box<LeaseCheckpoint>),
-    /// Discards the history below a revision.
-    Compact(Revision, Compaction),
+    /// Discards the history below a revision, if the fences hold.
+    Compact(Revision, Compaction, Vec<Fence>),
     /// Raises the feature level.
     RaiseLevel(FeatureLevel),
     /// Records the minute in which the following changes were proposed.
@@ -165,7 +165,7 @@ impl Mutation<'_> {
     #[inline]
     pub fn class(&self) -> Class {
         match self {
-            Mutation::Compact(_, Compaction::Through)
+            Mutation::Compact(_, Compaction::Through, _)
             | Mutation::Expire(_)
             | Mutation::CheckpointLeases(_)
             | Mutation::RaiseLevel(_)
@@ -177,7 +177,7 @@ impl Mutation<'_> {
             | Mutation::Txn(_)
             | Mutation::LargeTxn(_)
             | Mutation::Grant(..)
-            | Mutation::Revoke(_)
+            | Mutation::Revoke(..)
             | Mutation::Compact(..) => Class::Data,
             Mutation::UploadPart(_)
             | Mutation::Auth(_)
@@ -197,7 +197,7 @@ impl Mutation<'_> {
             Mutation::LargeTxn(txn) => txn.only_deletes(),
             Mutation::Delete(..)
             | Mutation::DeletePrefix(_)
-            | Mutation::Revoke(_)
+            | Mutation::Revoke(..)
             | Mutation::Expire(_)
             | Mutation::Compact(..)
             | Mutation::RaiseLevel(_)
@@ -237,11 +237,15 @@ impl From<Action> for Mutation<'_> {
         match action {
             Action::RaiseLevel(level) => Mutation::RaiseLevel(level),
             Action::Txn(txn) => Mutation::Txn(Box::new(txn.into())),
-            Action::Compact(revision) => Mutation::Compact(revision, Compaction::Idempotent),
-            Action::CompactThrough(revision) => Mutation::Compact(revision, Compaction::Through),
+            Action::Compact(at) => Mutation::Compact(at, Compaction::Idempotent, Vec::new()),
+            Action::FencedCompact(at, fences) => {
+                Mutation::Compact(at, Compaction::Idempotent, fences)
+            }
+            Action::CompactThrough(at) => Mutation::Compact(at, Compaction::Through, Vec::new()),
             Action::MarkMinute(minute) => Mutation::MarkMinute(minute),
             Action::Grant(id, ttl) => Mutation::Grant(id, ttl),
-            Action::Revoke(id) => Mutation::Revoke(id),
+            Action::Revoke(id) => Mutation::Revoke(id, Vec::new()),
+            Action::FencedRevoke(id, fences) => Mutation::Revoke(id, fences),
             Action::Expire(grant) => Mutation::Expire(grant),
         }
     }
@@ -254,7 +258,7 @@ impl From<Extension> for Mutation<'_> {
         match extension {
             Extension::CheckpointLeases(it) => Mutation::CheckpointLeases(Box::new(it)),
             Extension::Txn(tree) => Mutation::Txn(Box::new(tree.into())),
-            Extension::Compact(revision) => Mutation::Compact(revision, Compaction::Strict),
+            Extension::Compact(at) => Mutation::Compact(at, Compaction::Strict, Vec::new()),
             Extension::SetClientUrls(member, urls) => attributes(member, urls.into()),
             Extension::SetAttributes(member, it) => attributes(member, it),
             Extension::Auth(change) => Mutation::Auth(Box::new(change)),

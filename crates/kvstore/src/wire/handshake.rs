@@ -6,8 +6,8 @@
 
 use super::frame::{Kind, Message};
 use super::{
-    PROTOCOL_VERSION_FORWARDING, PROTOCOL_VERSION_LARGE, PROTOCOL_VERSION_LEVELS,
-    PROTOCOL_VERSION_PURGE,
+    PROTOCOL_VERSION_FENCES, PROTOCOL_VERSION_FORWARDING, PROTOCOL_VERSION_LARGE,
+    PROTOCOL_VERSION_LEVELS, PROTOCOL_VERSION_PURGE,
 };
 use crate::store::FeatureLevel;
 use crate::store::codec::{self, DecodeError};
@@ -173,8 +173,9 @@ pub fn level_of_version(version: u16) -> FeatureLevel {
         PROTOCOL_VERSION_LEVELS => FeatureLevel::LEASES,
         PROTOCOL_VERSION_FORWARDING => FeatureLevel::ETCD,
         PROTOCOL_VERSION_LARGE => FeatureLevel::LARGE,
+        PROTOCOL_VERSION_PURGE => FeatureLevel::PURGE,
         // A version that this build does not know has at least the level of the previous one.
-        PROTOCOL_VERSION_PURGE.. => FeatureLevel::PURGE,
+        PROTOCOL_VERSION_FENCES.. => FeatureLevel::FENCES,
     }
 }
 

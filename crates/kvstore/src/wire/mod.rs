@@ -68,7 +68,7 @@ pub use crate::compat::wire::save;
 /// The first version of the protocol that this build speaks.
 pub const PROTOCOL_VERSION_MIN: u16 = 3;
 /// The latest version of the protocol that this build speaks.
-pub const PROTOCOL_VERSION_MAX: u16 = 7;
+pub const PROTOCOL_VERSION_MAX: u16 = 8;
 /// The first version that has feature levels, and the messages of [`query`].
 pub const PROTOCOL_VERSION_LEVELS: u16 = 4;
 /// The first version in which servers forward requests to the leader.
@@ -87,6 +87,8 @@ pub const PROTOCOL_VERSION_AUTH: u16 = 5;
 pub const PROTOCOL_VERSION_LARGE: u16 = 6;
 /// The first version that has feature level 5.
 pub const PROTOCOL_VERSION_PURGE: u16 = 7;
+/// The first version that has feature level 6.
+pub const PROTOCOL_VERSION_FENCES: u16 = 8;
 
 /// The first version in which a server reports what its clients do.
 #[doc(hidden)]

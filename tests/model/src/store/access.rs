@@ -248,13 +248,21 @@ pub fn rights_of(body: &EncodedBody<'_>, reads: &[Keys]) -> Option<Vec<Right>> {
             Action::Txn(txn) => add_txn(txn, &mut rights),
             Action::Grant(..) => {}
             Action::Revoke(id) => rights.push(Right::WriteLeased(*id)),
-            Action::Compact(_) => rights.push(Right::Root),
+            Action::FencedRevoke(id, fences) => {
+                rights.extend(fences.iter().map(|it| Right::Read(Keys::Key(it.key.clone()))));
+                rights.push(Right::WriteLeased(*id));
+            }
+            Action::Compact(_) | Action::FencedCompact(..) => rights.push(Right::Root),
             _ => return None,
         },
         EncodedBody::Extension(extension) => match &**extension {
             Extension::Txn(txn) => add_block(txn, &txn.root, &mut rights),
             Extension::UploadPart(_) | Extension::LargeTxn(_) => {}
-            Extension::Auth(AuthChange::AddToken(..)) => rights.push(Right::Server),
+            Extension::Auth(
+                AuthChange::AddToken(..)
+                | AuthChange::AddPrivateToken(..)
+                | AuthChange::RemovePrivateToken(_),
+            ) => rights.push(Right::Server),
             Extension::Auth(_)
             | Extension::Compact(_)
             | Extension::Quota(_)

@@ -5,8 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 use kvstore::store::txn::TxnOperation;
 use kvstore::store::{
-    Applied, Fence, Grant, Keys, LeaseCheckpoint, LeaseId, LeaseOrigin, LeaseRecord, LeaseSeed,
-    Rejection, SessionTag, SetLease, Store, Ttl,
+    Action, Applied, Fence, Grant, Keys, LeaseCheckpoint, LeaseId, LeaseOrigin, LeaseRecord,
+    LeaseSeed, Rejection, SessionTag, SetLease, Store, Ttl,
 };
 
 use crate::Mismatch;
@@ -129,6 +129,15 @@ impl StoreModel {
         }
         self.leases.events.push(LeaseEvent::Expired(grant));
         self.revoke(grant.id)
+    }
+
+    pub(super) fn act_fenced(&mut self, action: &Action, fences: &[Fence]) -> Applied {
+        let checked = self.check_fences(fences);
+        let is_revoke = matches!(action, Action::Revoke(_));
+        self.coverage.add_if("fence_allows_a_revoke_or_compaction", checked.is_ok());
+        self.coverage.add_if("fence_stops_a_revoke", checked.is_err() && is_revoke);
+        self.coverage.add_if("fence_stops_a_compaction", checked.is_err() && !is_revoke);
+        checked.map_or_else(Applied::Rejected, |()| self.act(action, &mut None))
     }
 
     pub(super) fn check_fences(&mut self, fences: &[Fence]) -> Result<(), Rejection> {

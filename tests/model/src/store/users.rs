@@ -22,6 +22,8 @@ pub struct User {
     pub login: Option<u64>,
     /// The tokens that are valid.
     pub tokens: Vec<TokenDigest>,
+    /// All private tokens that the user has had, including those that have ended.
+    private_tokens: BTreeSet<TokenDigest>,
     /// The names of its roles.
     pub roles: BTreeSet<String>,
 }
@@ -69,10 +71,19 @@ impl Users {
                 user.login = hash.as_ref().filter(|_| user.can_have_password).map(|_| index);
                 user.tokens.clear();
             }
-            AuthChange::AddToken(login, digest) => {
+            AuthChange::AddToken(login, digest) | AuthChange::AddPrivateToken(login, digest) => {
                 ensure(self.is_enabled, AuthError::NotEnabled)?;
                 let user = self.users.values_mut().find(|user| user.login == Some(*login));
-                user.ok_or(AuthError::WrongPassword)?.tokens.push(*digest);
+                let user = user.ok_or(AuthError::WrongPassword)?;
+                user.tokens.push(*digest);
+                if matches!(change, AuthChange::AddPrivateToken(..)) {
+                    user.private_tokens.insert(*digest);
+                }
+            }
+            AuthChange::RemovePrivateToken(digest) => {
+                let holders =
+                    self.users.values_mut().filter(|it| it.private_tokens.contains(digest));
+                holders.for_each(|user| user.tokens.retain(|token| token != digest));
             }
             AuthChange::GrantRole(name, role) => {
                 let exists = role == ROOT || self.roles.contains_key(role);

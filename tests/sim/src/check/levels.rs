@@ -60,7 +60,7 @@ impl Levels {
     pub(crate) fn on_snapshot(&mut self, image: &Store, level: FeatureLevel) -> Result<(), Broken> {
         let (count, due) = match level {
             FeatureLevel::BASE => (&mut self.base_snapshots, (0, Some(1))),
-            _ => (&mut self.history_snapshots, (5, Some(7))),
+            _ => (&mut self.history_snapshots, (6, Some(9))),
         };
         *count += 1;
         // The version follows the kind of the first record. A restore holds the others to it.

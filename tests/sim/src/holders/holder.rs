@@ -285,7 +285,12 @@ impl Holder {
                     (1, Some(former)) => vec![held.fence.clone(), former],
                     _ => vec![held.fence.clone()],
                 };
-                self.write_keys(id, fences, context);
+                if self.rng.permille(150) {
+                    let revision = Revision(model.bounds().compacted.0 + 1);
+                    self.act(Purpose::Other, &Action::FencedCompact(revision, fences), context);
+                } else {
+                    self.write_keys(id, fences, context);
+                }
             }
         }
     }
@@ -383,7 +388,12 @@ impl Holder {
 
     fn revoke(&mut self, id: LeaseId, context: &Context<'_>) {
         self.drop_lease();
-        self.act(Purpose::Other, &Action::Revoke(id), context);
+        // The lock is the one that ends with this lease, or an earlier one.
+        let action = match self.former.clone().filter(|_| self.rng.permille(200)) {
+            Some(fence) => Action::FencedRevoke(id, vec![fence]),
+            None => Action::Revoke(id),
+        };
+        self.act(Purpose::Other, &action, context);
     }
 
     fn write_keys(&mut self, id: LeaseId, fences: Vec<Fence>, context: &Context<'_>) {

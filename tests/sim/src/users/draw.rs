@@ -11,8 +11,8 @@ use kvstore::store::command::Command;
 use kvstore::store::nested::{self, Block, NestedTxn, SignedOperand, Step};
 use kvstore::store::txn::{Comparison, Operand, Relation, Transaction, TxnOperation};
 use kvstore::store::{
-    Action, Condition, Content, Extension, Keys, LeaseId, Operation, Order, SessionTag, SetLease,
-    Ttl,
+    Action, Condition, Content, Extension, Fence, Keys, LeaseId, Operation, Order, SessionTag,
+    SetLease, Ttl,
 };
 use wal::sim_disk::Random;
 
@@ -90,15 +90,15 @@ impl Draw<'_> {
                 AuthChange::AddUser(user, hash().filter(|_| self.rng.permille(800)))
             }
             _ if !users.roles.contains_key(&role) => AuthChange::AddRole(role),
+            _ if users.is_enabled && self.rng.permille(250) => {
+                self.token_change(login.unwrap_or(0))
+            }
             0 => AuthChange::Disable,
             1..=2 => AuthChange::DeleteUser(user),
             3 => AuthChange::DeleteRole(role),
             4 if users.is_enabled => AuthChange::DeleteUser(ROOT.into()),
             5..=7 => AuthChange::SetPassword(user, hash().filter(|_| self.rng.permille(800))),
-            8..=13 => {
-                let digest = TokenDigest(u128::from(self.number).to_le_bytes());
-                AuthChange::AddToken(login.unwrap_or(0), digest)
-            }
+            8..=13 => self.token_change(login.unwrap_or(0)),
             14 => AuthChange::GrantRole(user, ROOT.into()),
             15..=17 => AuthChange::RevokeRole(user, ROOT.into()),
             18..=20 => AuthChange::RevokeRole(user, role),
@@ -108,6 +108,18 @@ impl Draw<'_> {
                 AuthChange::RevokePermission(role, key.clone(), end.clone())
             }
             _ => AuthChange::GrantPermission(role, self.permission()),
+        }
+    }
+
+    /// A login or a logout. The token of a logout may be a shared one, which must stay valid.
+    fn token_change(&mut self, login: u64) -> AuthChange {
+        let users = self.model.auth.latest().users.values();
+        let latest = Vec::from_iter(users.filter_map(|user| user.tokens.last().copied()));
+        let new = TokenDigest(u128::from(self.number).to_le_bytes());
+        match self.rng.below(5) {
+            0 | 1 if !latest.is_empty() => AuthChange::RemovePrivateToken(self.rng.pick(&latest)),
+            2 => AuthChange::AddToken(login, new),
+            _ => AuthChange::AddPrivateToken(login, new),
         }
     }
 
@@ -150,6 +162,10 @@ impl Draw<'_> {
             0 | 1 if !self.model.leases.live.contains_key(&lease) => {
                 let ttl = Ttl::at_least(Duration::from_secs(2)).expect("it is not zero");
                 return Action::Grant(Some(lease), ttl).to_bytes(session);
+            }
+            0 if self.rng.permille(500) => {
+                let fences = vec![Fence::new(&key, self.model.bounds().current)];
+                return Action::FencedRevoke(lease, fences).to_bytes(session);
             }
             0 => return Action::Revoke(lease).to_bytes(session),
             1..=4 => return Action::Txn(self.txn(lease)).to_bytes(session),

@@ -105,7 +105,7 @@ impl World {
             let (change, user) = (draw.change(), draw.rng.pick(&USERS));
             let caller = match change {
                 _ if draw.rng.permille(100) => draw.caller(user),
-                AuthChange::AddToken(..) => Caller::Server,
+                _ if change.is_for_servers() => Caller::Server,
                 _ => Caller::certificate(ROOT),
             };
             self.change_users(rng.place(self.servers.len()), (caller, change), rng)?;

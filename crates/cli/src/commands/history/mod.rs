@@ -18,6 +18,7 @@ use crate::failure::Failure;
 use crate::key_filter::KeyFilter;
 use crate::key_output::{self, Shown};
 use crate::output::{self, Answer, Format, Table};
+use crate::quote::quoted;
 use crate::requests::Selection;
 
 /// The revision of the first write to a new cluster. A history that begins here is complete.
@@ -189,7 +190,9 @@ pub(super) async fn compact(context: &CommandContext, args: CompactArgs) -> Resu
             context.confirm(&Compacted(oldest))
         }
         Err(failure) if failure.exit() == Exit::Unknown => {
-            Err(failure.hint(format!("it is safe to retry: kvctl compact {revision}")))
+            let fences = context.fences().iter().map(|it| quoted(format!("--fence={it}")));
+            let options = String::from_iter(fences.map(|option| format!(" {option}")));
+            Err(failure.hint(format!("it is safe to retry: kvctl compact {revision}{options}")))
         }
         Err(failure) => Err(failure),
     }

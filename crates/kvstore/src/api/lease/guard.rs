@@ -7,7 +7,7 @@ use crate::api::client::RETRY_AFTER;
 use crate::api::error::{Error, ErrorKind};
 use crate::api::holder::LeaseValidity;
 use crate::client::{Transport, WriteOptions};
-use crate::store::LeaseId;
+use crate::store::{Fence, LeaseId};
 use std::time::Duration;
 use tokio::runtime::Handle;
 use tokio::sync::watch;
@@ -52,6 +52,8 @@ pub struct LeaseGuard {
     renewing: JoinHandle<()>,
     runtime: Handle,
     on_drop: OnDrop,
+    /// The fences of a revoke. A lease that the guard has granted itself needs none.
+    fences: Vec<Fence>,
 }
 
 /// What becomes of a lease when its guard is dropped.
@@ -93,12 +95,12 @@ impl LeaseGuard {
         client: Transport,
         id: LeaseId,
         validity: LeaseValidity,
-        on_drop: OnDrop,
+        (on_drop, fences): (OnDrop, Vec<Fence>),
     ) -> LeaseGuard {
         let state = watch::Sender::new(LeaseState { validity, ended: None, failure: None });
         let runtime = Handle::current();
         let renewing = runtime.spawn(renew(client.clone(), id, state.clone()));
-        LeaseGuard { client, id, state, renewing, runtime, on_drop }
+        LeaseGuard { client, id, state, renewing, runtime, on_drop, fences }
     }
 
     /// Returns the lease ID, for [`Set::lease`](crate::Set::lease).
@@ -152,15 +154,14 @@ impl LeaseGuard {
     /// Revokes the lease and deletes its keys. Succeeds if the lease has already ended.
     ///
     /// # Errors
-    /// The cluster did not respond. The lease is no longer renewed and will expire.
+    /// The cluster did not respond, or the guard is from [`keep_alive`](crate::Client::keep_alive)
+    /// and a fence of its client does not hold. The guard no longer renews the lease.
     pub async fn revoke(mut self) -> Result<(), Error> {
         self.renewing.abort();
-        let revoked = revoke(&self.client, self.id, WriteOptions::default()).await;
+        let fences = std::mem::take(&mut self.fences);
+        let revoked = revoke(&self.client, self.id, fences, WriteOptions::default()).await;
         self.on_drop = OnDrop::LetExpire;
-        match revoked {
-            Err(error) if error.kind() != ErrorKind::LeaseLost => Err(error),
-            _ => Ok(()),
-        }
+        revoked.map(drop)
     }
 
     /// Stops the keep-alives without revoking the lease. The lease expires unless another
@@ -190,7 +191,8 @@ impl Drop for LeaseGuard {
         self.renewing.abort();
         if self.on_drop == OnDrop::Revoke {
             let (client, id) = (self.client.clone(), self.id);
-            self.runtime.spawn(async move { revoke(&client, id, WriteOptions::default()).await });
+            let options = WriteOptions::default();
+            self.runtime.spawn(async move { revoke(&client, id, Vec::new(), options).await });
         }
     }
 }

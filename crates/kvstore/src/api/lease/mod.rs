@@ -17,7 +17,7 @@ use super::error::Error;
 use super::results::Deleted;
 use crate::api::holder::LeaseValidity;
 use crate::client::{RequestId, Transport, WriteOptions};
-use crate::store::{LeaseId, Ttl};
+use crate::store::{LeaseId, Rejection, Ttl};
 use crate::wire::lease::{LeaseStatus, LeaseSubject};
 use bytes::Bytes;
 use std::fmt;
@@ -107,15 +107,16 @@ impl Client {
             if validity.renew_at() <= holder_clock() {
                 validity = first_keep_alive(&client, id, options.timeout).await?;
             }
-            Ok(LeaseGuard::start(client, id, validity, OnDrop::Revoke))
+            Ok(LeaseGuard::start(client, id, validity, (OnDrop::Revoke, Vec::new())))
         })
     }
 
     /// Keeps an existing lease alive. After the guard is dropped, the lease expires normally.
     pub fn keep_alive(&self, id: LeaseId) -> LeaseCall<LeaseGuard> {
+        let fences = self.fences.clone();
         LeaseCall::new(self, async move |client, options| {
             let validity = first_keep_alive(&client, id, options.timeout).await?;
-            Ok(LeaseGuard::start(client, id, validity, OnDrop::LetExpire))
+            Ok(LeaseGuard::start(client, id, validity, (OnDrop::LetExpire, fences)))
         })
     }
 
@@ -133,9 +134,13 @@ impl Client {
         })
     }
 
-    /// Revokes a lease and deletes its keys in one revision.
+    /// Revokes a lease and deletes its keys in one revision. A [fenced](Client::fenced) revoke
+    /// needs feature level 6.
     pub fn revoke_lease(&self, id: LeaseId) -> LeaseCall<Deleted> {
-        LeaseCall::new(self, async move |client, options| revoke(&client, id, options).await)
+        let fences = self.fences.clone();
+        LeaseCall::new(self, async move |client, options| {
+            Ok(revoke(&client, id, fences, options).await?.ok_or(Rejection::NoSuchLease(id))?)
+        })
     }
 
     /// Reads a lease and its keys. A long key list is read in pages, which may reflect different

@@ -5,7 +5,8 @@ use crate::api::error::Error;
 use crate::api::holder::LeaseValidity;
 use crate::api::results::{Deleted, store_answer};
 use crate::client::{Transport, WriteOptions};
-use crate::store::{Action, LeaseId, Ttl};
+use crate::store::{Action, Fence, LeaseId, Rejection, Ttl};
+use crate::wire::Response;
 use crate::wire::lease::{LeasePage, LeaseStatus, LeaseSubject};
 use crate::wire::query::StoreAnswer;
 use std::time::Duration;
@@ -21,13 +22,25 @@ pub(super) async fn grant(
     }
 }
 
+/// Returns `None` if there is no such lease.
 pub(super) async fn revoke(
     client: &Transport,
     id: LeaseId,
+    fences: Vec<Fence>,
     options: WriteOptions,
-) -> Result<Deleted, Error> {
-    match store_answer(client.act(&Action::Revoke(id), options).await?)? {
-        StoreAnswer::Revoked(revision, keys) => Ok(Deleted { keys, revision, is_complete: true }),
+) -> Result<Option<Deleted>, Error> {
+    let action =
+        if fences.is_empty() { Action::Revoke(id) } else { Action::FencedRevoke(id, fences) };
+    let response = client.act(&action, options).await?;
+    if let Response::Store(answer) = &response
+        && let StoreAnswer::Rejected(Rejection::NoSuchLease(_)) = **answer
+    {
+        return Ok(None);
+    }
+    match store_answer(response)? {
+        StoreAnswer::Revoked(revision, keys) => {
+            Ok(Some(Deleted { keys, revision, is_complete: true }))
+        }
         _ => Err(Error::wrong_answer_to_write()),
     }
 }

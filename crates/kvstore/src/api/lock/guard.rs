@@ -35,8 +35,7 @@ impl LockGuard {
         let (Contender { lease, fence }, mut watching) = (contender, JoinSet::new());
         watching.spawn(watch_key(client.clone(), fence.clone(), seen, lease.loss_reporter()));
         // The key must also be deleted after an enclosing lock is lost.
-        let unfenced = Client { transport: client.transport.clone(), fences: Vec::new() };
-        let key = HolderKey { client: unfenced, fence: fence.clone(), lease: lease.id() };
+        let key = HolderKey { client: client.unfenced(), fence: fence.clone(), lease: lease.id() };
         let cleanup = CleanupOnDrop { key: Some(key), runtime: Handle::current() };
         let client = client.fenced(fence.clone());
         LockGuard { client, fence, lease, cleanup, _watching: watching }

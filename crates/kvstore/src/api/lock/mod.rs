@@ -218,7 +218,7 @@ impl Lock {
     /// key would then be ahead in the queue.
     async fn enqueue_again(&self, former: Option<LeaseId>) -> Result<(Contender, Page), Error> {
         if let Some(id) = former
-            && let Err(error) = self.client.revoke_lease(id).await
+            && let Err(error) = self.client.unfenced().revoke_lease(id).await
             && error.kind() != ErrorKind::LeaseLost
         {
             return Err(error.lock_not_taken());

@@ -25,9 +25,11 @@ pub(super) fn read(auth: &Table<'_>) -> Result<AuthConfig, ConfigError> {
     }
     let costs = AuthConfig::COST_DEFAULT.into()..=AuthConfig::COST_MAX.into();
     let cost = auth.number("bcrypt_cost", costs)?.and_then(|it| it.try_into().ok());
+    let token_ttl = auth.duration("token_ttl")?;
     Ok(AuthConfig {
-        token_ttl: auth.duration("token_ttl")?,
-        extend_tokens: auth.flag("extend_tokens")?.unwrap_or(false),
+        token_ttl: token_ttl.unwrap_or(AuthConfig::TOKEN_TTL_DEFAULT),
+        // A configured TTL is a fixed limit, unless the file says otherwise.
+        extend_tokens: auth.flag("extend_tokens")?.unwrap_or(token_ttl.is_none()),
         password_login: auth.flag("password_login")?.unwrap_or(true),
         bcrypt_cost: cost.unwrap_or(AuthConfig::COST_DEFAULT),
         jwt,

@@ -81,7 +81,7 @@ pub(super) fn decode(
         let query = Query::Write(proposal.command().clone());
         let operation = Operation::Propose(proposal);
         if operation.level() > client_level {
-            let message = "a command of version 2 needs version 4 of the protocol";
+            let message = "this command needs a later version of the protocol";
             return Err(ServiceError::not_applied(ErrorKind::Invalid, message));
         }
         Ok(Decoded { operation, query, route, timeout_ms })

@@ -19,8 +19,8 @@ pub(super) struct TokensInUse {
 #[derive(Debug)]
 struct TokenUse {
     caller: Caller,
-    /// The index of the password for which the token was issued.
-    login: u64,
+    /// The index of the password for which a shared token was issued.
+    login: Option<u64>,
     last_use: Duration,
     last_lookup: Duration,
 }
@@ -55,14 +55,16 @@ impl TokensInUse {
     /// Records the use of a token that has not expired, and returns its caller.
     ///
     /// Once a user has as many tokens as the store keeps, further logins displace the old ones. A
-    /// token then stands for its password. Disabling auth empties the list, and so ends it too.
+    /// shared token then stands for its password. Disabling auth empties the list, and so ends it
+    /// too. A private token never does, because a logout must end it.
     pub(super) fn look_up(&self, digest: TokenDigest, auth: &Auth, now: Duration) -> Caller {
         let (mut entries, token) = (self.entries(), Caller::Token(digest));
-        let earlier = entries.remove(&digest.0).map(|entry| Caller::Login(entry.login));
+        let earlier = entries.remove(&digest.0).and_then(|entry| entry.login).map(Caller::Login);
         let displaced = || auth.user_of(&earlier?).ok().filter(|user| user.is_at_token_limit());
         let Some(user) = auth.user_of(&token).ok().or_else(displaced) else { return token };
         let Password::Set(login, _) = *user.password() else { return token };
-        let caller = if user.is_at_token_limit() { Caller::Login(login) } else { token };
+        let login = (!user.has_private_token(digest)).then_some(login);
+        let caller = login.filter(|_| user.is_at_token_limit()).map_or(token, Caller::Login);
         if entries.len() == entries.capacity() {
             entries.retain(|_, entry| now < entry.last_use + self.lifetime);
         }

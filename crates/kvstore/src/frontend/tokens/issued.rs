@@ -1,8 +1,8 @@
 //! The tokens that a server issues for a password.
 //!
-//! A token is 32 random bytes in hex, a dot, and its expiry in milliseconds since 1970, or 0. The
-//! store keeps only a hash of that text, so every member can verify a token, and neither a log nor
-//! a backup reveals one. With a signing key, the text is a [JWT](super::jwt_signer) instead.
+//! A token is 32 random bytes in hex, a dot, and its expiry in milliseconds since 1970. The store
+//! keeps only a hash of that text, so every member can verify a token, and neither a log nor a
+//! backup reveals one. With a signing key, a shared token is a [JWT](super::jwt_signer) instead.
 
 use std::collections::HashMap;
 use std::time::Duration;
@@ -11,11 +11,11 @@ use super::jwt_signer::{JwtSigner, Login, expiry_ms, is_issued_jwt};
 use crate::clock::unix_time;
 use crate::frontend::passwords::random_bytes;
 use crate::service::{Caller, ErrorKind, ServiceError};
-use crate::store::View;
 use crate::store::auth::TokenDigest;
+use crate::store::{FeatureLevel, View};
 use crate::wire::auth::Secret;
 
-/// A token with a lifetime is handed out again during this fraction of it.
+/// A shared token is handed out again during this fraction of its lifetime.
 pub(super) const REUSE_DIVISOR: u32 = 16;
 
 /// A token that this server has made.
@@ -27,24 +27,23 @@ pub(in crate::frontend) struct Token {
 }
 
 impl Token {
-    pub(in crate::frontend) fn new(lifetime: Option<Duration>) -> Result<Token, ServiceError> {
+    pub(in crate::frontend) fn new(lifetime: Duration) -> Result<Token, ServiceError> {
         let random = blake3::Hash::from_bytes(random_bytes()?).to_hex();
         let now = unix_time();
-        let expiry_ms = lifetime.map_or(0, |lifetime| now.saturating_add(lifetime).as_millis());
-        let reuse_until =
-            lifetime.map_or(Duration::MAX, |it| now.saturating_add(it / REUSE_DIVISOR));
+        let expiry_ms = now.saturating_add(lifetime).as_millis();
+        let reuse_until = now.saturating_add(lifetime / REUSE_DIVISOR);
         Ok(Token { text: Secret(format!("{random}.{expiry_ms}")), reuse_until })
     }
 
     /// Like [`new`](Self::new), in the form of a JWT. Signing can take milliseconds.
     pub(in crate::frontend) fn signed(
-        lifetime: Option<Duration>,
+        lifetime: Duration,
         signer: &JwtSigner,
         login: &Login,
     ) -> Result<Token, ServiceError> {
         let token = Token::new(lifetime)?;
         let (id, _) = token.text.0.split_once('.').unwrap_or_default();
-        let text = signer.sign(login, id, lifetime.map(|it| unix_time().saturating_add(it)));
+        let text = signer.sign(login, id, unix_time().saturating_add(lifetime));
         let failed = || ServiceError::not_applied(ErrorKind::Internal, "cannot sign the token");
         Ok(Token { text: Secret(text.ok_or_else(failed)?), ..token })
     }
@@ -87,16 +86,18 @@ fn is_valid(index: u64, token: &Token, view: &View) -> bool {
 }
 
 /// The caller that presents this token, if it was not extended.
-pub(super) fn token_caller(token: &[u8]) -> Caller {
+///
+/// Servers below feature level 6 issue tokens with the expiry 0. Those count as expired once no
+/// such server is left, so they last only while they are extended.
+pub(super) fn token_caller(token: &[u8], level: FeatureLevel) -> Caller {
     let suffix = || str::from_utf8(token.rsplit(|byte| *byte == b'.').next()?).ok()?.parse().ok();
     match if is_issued_jwt(token) { expiry_ms(token) } else { suffix() } {
-        Some(expiry_ms) if expiry_ms == 0 || unix_time().as_millis() < expiry_ms => {
-            Caller::Token(digest_of(token))
-        }
+        Some(0) if level < FeatureLevel::FENCES => Caller::Token(digest_of(token)),
+        Some(expiry_ms) if unix_time().as_millis() < expiry_ms => Caller::Token(digest_of(token)),
         _ => Caller::INVALID,
     }
 }
 
-pub(super) fn digest_of(token: &[u8]) -> TokenDigest {
+pub(in crate::frontend) fn digest_of(token: &[u8]) -> TokenDigest {
     TokenDigest(blake3::hash(token).as_bytes().first_chunk().copied().unwrap_or_default())
 }

@@ -65,13 +65,11 @@ impl JwtSigner {
     }
 
     /// Returns a JWT with etcd's claims. `id` makes it unique, and `expiry` is a time since 1970.
-    pub(super) fn sign(&self, login: &Login, id: &str, expiry: Option<Duration>) -> Option<String> {
+    pub(super) fn sign(&self, login: &Login, id: &str, expiry: Duration) -> Option<String> {
         let header = format!(r#"{HEADER_START}"alg":"{}","typ":"JWT"}}"#, self.algorithm);
         let (user, revision) = (&login.user, login.auth_revision);
-        let mut claims = json!({ "username": user, "revision": revision, "jti": id });
-        if let Some((expiry, claims)) = expiry.zip(claims.as_object_mut()) {
-            claims.insert("exp".to_owned(), json!(expiry.as_millis().div_ceil(1000) as u64));
-        }
+        let expiry = expiry.as_millis().div_ceil(1000) as u64;
+        let claims = json!({ "username": user, "revision": revision, "jti": id, "exp": expiry });
         let signed = [header, claims.to_string()].map(|it| BASE64_URL_SAFE_NO_PAD.encode(it));
         let signed = signed.join(".");
         let signature = match &self.key {

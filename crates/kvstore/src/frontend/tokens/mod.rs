@@ -10,7 +10,7 @@ mod presented;
 #[cfg(test)]
 mod tests;
 
-pub(super) use self::issued::{IssuedTokens, Token};
+pub(super) use self::issued::{IssuedTokens, Token, digest_of};
 pub use self::jwt_key::JwtKey;
 pub use self::jwt_signer::JwtSigner;
 pub(super) use self::jwt_signer::Login;

@@ -15,7 +15,7 @@ use crate::tls::{FileError, PemFile};
 #[derive(Debug)]
 pub(crate) struct LoginPolicy {
     /// How long a new token is valid if it is not used.
-    pub(in crate::frontend) token_lifetime: Option<Duration>,
+    pub(in crate::frontend) token_lifetime: Duration,
     pub(in crate::frontend) accepts_passwords: bool,
     pub(in crate::frontend) bcrypt_cost: u32,
     pub(super) in_use: Option<TokensInUse>,
@@ -32,13 +32,13 @@ impl LoginPolicy {
         let signer = jwt.zip(config.jwt_signing_key.as_ref()).map(|((algorithm, _), path)| {
             load_key(("jwt_signing_key", path), id, |file| JwtSigner::new(algorithm, file))
         });
-        let extension = config.token_ttl.filter(|_| config.extend_tokens);
+        let (ttl, is_extended) = (config.token_ttl, config.extend_tokens);
         Ok(LoginPolicy {
             // The last login that gets a token must still have the whole TTL for its first use.
-            token_lifetime: extension.map(|it| it + it / (REUSE_DIVISOR - 1)).or(config.token_ttl),
+            token_lifetime: if is_extended { ttl + ttl / (REUSE_DIVISOR - 1) } else { ttl },
             accepts_passwords: config.password_login,
             bcrypt_cost: config.bcrypt_cost,
-            in_use: extension.map(TokensInUse::new),
+            in_use: is_extended.then(|| TokensInUse::new(ttl)),
             jwt: key.transpose()?.map(JwtVerifier::new),
             jwt_signer: signer.transpose()?.map(Arc::new),
         })

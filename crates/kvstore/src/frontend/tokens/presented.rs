@@ -7,6 +7,7 @@ use super::jwt_signer::is_issued_jwt;
 use crate::clock::unix_time;
 use crate::frontend::Handle;
 use crate::service::{Caller, Scope, ServiceError};
+use crate::store::auth::{Password, User};
 
 impl Handle {
     /// Returns the caller that presents `token`, which is [`Caller::INVALID`] if it has expired.
@@ -22,16 +23,29 @@ impl Handle {
         {
             return Box::pin(self.jwt_caller(jwt, token)).await;
         }
-        let Some(in_use) = &policy.in_use else { return Ok(token_caller(token)) };
+        let unextended = || token_caller(token, self.state().level);
+        let Some(in_use) = &policy.in_use else { return Ok(unextended()) };
         let digest = digest_of(token);
         Ok(match in_use.extend(digest, unix_time()) {
             Use::Recent(caller) => caller,
-            Use::None if token_caller(token) == Caller::INVALID => Caller::INVALID,
+            Use::None if unextended() == Caller::INVALID => Caller::INVALID,
             Use::None | Use::LookupDue => match Box::pin(self.applied_view()).await {
                 Some(view) => in_use.look_up(digest, view.auth(), unix_time()),
                 None => Caller::Token(digest),
             },
         })
+    }
+
+    /// Returns the caller for a call that can last for hours. Later logins displace a shared token
+    /// in that time, so it is replaced with the password for which it was issued.
+    pub async fn lasting_caller(&self, caller: Caller) -> Caller {
+        let Caller::Token(digest) = caller else { return caller };
+        let view = Box::pin(self.applied_view()).await;
+        let user = view.as_ref().and_then(|view| view.auth().user_of(&caller).ok());
+        match user.filter(|user| !user.has_private_token(digest)).map(User::password) {
+            Some(Password::Set(login, _)) => Caller::Login(*login),
+            _ => caller,
+        }
     }
 
     /// A change of users or roles revokes earlier JWTs, so the auth revision must be current.

@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use super::in_use::{TokensInUse, Use};
-use super::issued::token_caller;
 use super::*;
 use crate::store::auth::{
     AuthChange, Caller, Envelope, PasswordHash, TOKENS_PER_USER_MAX, TokenDigest,
@@ -11,13 +10,23 @@ use crate::store::auth::{
 use crate::store::{Action, Extension, FeatureLevel, Store, StoreLimits};
 use crate::tls::PemFile;
 
+fn token_caller(token: &[u8]) -> Caller {
+    issued::token_caller(token, FeatureLevel::PURGE)
+}
+
+#[test]
+fn a_token_without_an_expiry_has_expired_at_level_6() {
+    assert_eq!(token_caller(b"ab.0"), Caller::Token(digest_of(b"ab.0")));
+    assert_eq!(issued::token_caller(b"ab.0", FeatureLevel::FENCES), Caller::INVALID);
+}
+
 #[test]
 fn a_token_expires_and_its_expiry_cannot_be_changed() {
-    let token = Token::new(Some(Duration::from_secs(3600))).unwrap();
+    let token = Token::new(Duration::from_secs(3600)).unwrap();
     assert_eq!(token_caller(token.text.0.as_bytes()), Caller::Token(token.digest()));
     let forever = format!("{}.0", token.text.0.split('.').next().unwrap());
     assert_ne!(token_caller(forever.as_bytes()), Caller::Token(token.digest()));
-    let expired = Token::new(Some(Duration::ZERO)).unwrap();
+    let expired = Token::new(Duration::ZERO).unwrap();
     for text in [expired.text.0.as_bytes(), b"", b"\xff.x"] {
         assert_eq!(token_caller(text), Caller::INVALID);
     }
@@ -34,7 +43,7 @@ const DIGEST: TokenDigest = TokenDigest([u8::MAX; 16]);
 
 fn store_with_token() -> Store {
     let mut store = Store::new(StoreLimits::default());
-    store.execute(1, &Action::RaiseLevel(FeatureLevel::ETCD).to_bytes(None)).unwrap().unwrap();
+    store.execute(1, &Action::RaiseLevel(FeatureLevel::FENCES).to_bytes(None)).unwrap().unwrap();
     change(&mut store, AuthChange::AddUser("root".into(), Some(PasswordHash("hash".into()))));
     change(&mut store, AuthChange::GrantRole("root".into(), "root".into()));
     change(&mut store, AuthChange::Enable);
@@ -75,6 +84,25 @@ fn a_token_in_use_survives_further_logins_but_no_revocation() {
     }
 }
 
+#[test]
+fn a_logout_at_the_token_limit_ends_its_token_and_no_other() {
+    let (mut store, tokens) = (store_with_token(), TokensInUse::new(Duration::from_secs(10)));
+    let private = TokenDigest([0xfe; 16]);
+    let are_valid = |store: &Store| {
+        let callers = [DIGEST, private].map(|it| tokens.look_up(it, store.auth(), Duration::ZERO));
+        callers.map(|caller| store.auth().user_of(&caller).is_ok())
+    };
+    change(&mut store, AuthChange::AddPrivateToken(ROOTS_LOGIN, private));
+    change(&mut store, AuthChange::RemovePrivateToken(DIGEST));
+    assert_eq!(are_valid(&store), [true, true]);
+    for number in 0..TOKENS_PER_USER_MAX as u128 {
+        change(&mut store, AuthChange::AddToken(ROOTS_LOGIN, TokenDigest(number.to_le_bytes())));
+    }
+    assert_eq!(are_valid(&store), [true, true]);
+    change(&mut store, AuthChange::RemovePrivateToken(private));
+    assert_eq!(are_valid(&store), [true, false]);
+}
+
 /// PyJWT has signed `{"username": "ana", "revision": 7, "nbf": 100, "exp": 200}` with each
 /// algorithm. A row has the algorithm, the key that verifies the token, and the token.
 #[test]
@@ -112,13 +140,13 @@ fn an_issued_jwt_has_a_valid_signature_and_counts_as_an_issued_token() {
         let file = PemFile::from_bytes("key", key.as_bytes());
         assert!(JwtSigner::new("RS256", &file).is_err());
         let signer = JwtSigner::new(algorithm, &file).unwrap();
-        let token = Token::signed(Some(Duration::from_secs(3600)), &signer, &login).unwrap();
+        let token = Token::signed(Duration::from_secs(3600), &signer, &login).unwrap();
         let claims = jwt::verify(&JwtKey::new(algorithm, &file).unwrap(), &token.text.0);
         let (claims, now) = (claims.expect(algorithm), crate::clock::unix_time());
         assert_eq!(claims.caller(now, 7), Caller::certificate("an\"a"));
         assert_eq!(claims.caller(now + Duration::from_secs(3602), 7), Caller::INVALID);
         assert_eq!(token_caller(token.text.0.as_bytes()), Caller::Token(token.digest()));
-        let expired = signer.sign(&login, "id", Some(now / 2)).unwrap();
+        let expired = signer.sign(&login, "id", now / 2).unwrap();
         assert_eq!(token_caller(expired.as_bytes()), Caller::INVALID);
     }
 }

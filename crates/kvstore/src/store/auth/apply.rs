@@ -1,5 +1,6 @@
 //! Applies a change of users and roles. The caller has been authorized.
 
+use std::collections::VecDeque;
 use std::sync::Arc;
 
 use super::caller::{Caller, TokenDigest};
@@ -30,7 +31,13 @@ impl Auth {
         match change {
             // The arms that return are those that etcd does not count in its auth revision.
             AuthChange::Enable => return self.enable(),
-            AuthChange::AddToken(login, digest) => return self.add_token(*login, *digest),
+            AuthChange::AddToken(login, digest) => {
+                return self.add_token(*login, *digest, |user| &mut user.tokens);
+            }
+            AuthChange::AddPrivateToken(login, digest) => {
+                return self.add_token(*login, *digest, |user| &mut user.private_tokens);
+            }
+            AuthChange::RemovePrivateToken(digest) => return self.remove_private_token(*digest),
             AuthChange::Disable if !self.is_enabled => return Ok(()),
             AuthChange::GrantRole(user, role) if self.has_granted(user, role) => return Ok(()),
             AuthChange::Disable => {
@@ -116,20 +123,33 @@ impl Auth {
         }
         check_limit(self.users.len() + 1, USERS_MAX, AuthLimit::Users)?;
         let password = hash.map_or(Password::Never, |hash| Password::Set(index, hash.clone()));
-        let (roles, tokens) = Default::default();
-        self.insert_user(User { name: name.into(), id: index, password, roles, tokens });
+        self.import_user(name, index, password, Vec::new());
         Ok(())
     }
 
     /// The password was verified before this entry was proposed, and may have changed since.
-    fn add_token(&mut self, login: u64, digest: TokenDigest) -> Result<(), AuthError> {
+    fn add_token(
+        &mut self,
+        login: u64,
+        digest: TokenDigest,
+        list: fn(&mut User) -> &mut VecDeque<TokenDigest>,
+    ) -> Result<(), AuthError> {
         if !self.is_enabled {
             return Err(AuthError::NotEnabled);
         }
         let user = self.user_of(&Caller::Login(login)).map_err(|_| AuthError::WrongPassword)?;
         self.update_user(&Arc::clone(&user.name), |user| {
-            user.tokens.push_back(digest);
-            user.tokens.drain(..user.tokens.len().saturating_sub(TOKENS_PER_USER_MAX));
+            let tokens = list(user);
+            tokens.push_back(digest);
+            tokens.drain(..tokens.len().saturating_sub(TOKENS_PER_USER_MAX));
+            Ok(())
+        })
+    }
+
+    fn remove_private_token(&mut self, digest: TokenDigest) -> Result<(), AuthError> {
+        let Some(name) = self.name_of(&Caller::Token(digest)) else { return Ok(()) };
+        self.update_user(&name, |user| {
+            user.private_tokens.retain(|token| *token != digest);
             Ok(())
         })
     }
@@ -181,7 +201,7 @@ impl Auth {
 
 fn set_password(user: &mut User, index: u64, hash: Option<&PasswordHash>) {
     user.password = hash.map_or(Password::Removed, |hash| Password::Set(index, hash.clone()));
-    user.tokens.clear();
+    user.drop_tokens();
 }
 
 fn check_limit(value: usize, max: u32, limit: fn(u32) -> AuthLimit) -> Result<(), AuthError> {

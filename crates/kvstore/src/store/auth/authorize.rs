@@ -7,7 +7,6 @@
 use std::ops::Bound;
 
 use super::caller::Caller;
-use super::change::AuthChange;
 use super::error::{AuthError, Privilege};
 use super::spans::{End, Spans, bounds};
 use super::state::{Auth, Role, User};
@@ -146,21 +145,20 @@ impl Rights<'_> {
             Mutation::DeletePrefix(prefix) => self.write(&Keys::Prefix(prefix.to_vec().into())),
             Mutation::Txn(txn) => self.txn(txn),
             Mutation::Grant(..) => Ok(()),
-            Mutation::Revoke(id) => self.write_lease(*id),
+            Mutation::Revoke(id, fences) => {
+                fences.iter().try_for_each(|fence| self.read_key(&fence.key))?;
+                self.write_lease(*id)
+            }
             // Neither reads or changes a key. The store replaces a complete `LargeTxn` with its
             // transaction before it authorizes that.
             Mutation::UploadPart(_) | Mutation::LargeTxn(_) => Ok(()),
-            Mutation::Auth(change)
-                if matches!(**change, AuthChange::AddToken(..) | AuthChange::ResetRoot(_)) =>
-            {
-                Err(Privilege::Server)
-            }
-            Mutation::Compact(_, Compaction::Idempotent | Compaction::Strict)
+            Mutation::Auth(change) if change.is_for_servers() => Err(Privilege::Server),
+            Mutation::Compact(_, Compaction::Idempotent | Compaction::Strict, _)
             | Mutation::Auth(_)
             | Mutation::RaiseAlarm(_)
             | Mutation::ClearAlarm(_)
             | Mutation::Quota(_) => self.root(),
-            Mutation::Compact(_, Compaction::Through)
+            Mutation::Compact(_, Compaction::Through, _)
             | Mutation::Expire(_)
             | Mutation::CheckpointLeases(_)
             | Mutation::RaiseLevel(_)

@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use super::caller::TokenDigest;
 use super::permission::{Permission, PermissionKind};
+use crate::store::FeatureLevel;
 use crate::store::command::{Invalid, SHORT_KEY_BYTES_MAX, Words, check_size};
 
 /// The name of the user that administers a cluster, and of the role that may do everything.
@@ -59,9 +60,33 @@ pub enum AuthChange {
     AddToken(u64, TokenDigest),
     /// Gives the user `root` this password, even if it had none. Only for servers.
     ResetRoot(PasswordHash),
+    /// Like `AddToken`, for a token that belongs to one login.
+    AddPrivateToken(u64, TokenDigest),
+    /// Ends a private token, if it is still valid. Only for servers.
+    RemovePrivateToken(TokenDigest),
 }
 
 impl AuthChange {
+    /// The lowest feature level at which the store applies it.
+    pub(in crate::store) fn level(&self) -> FeatureLevel {
+        match self {
+            Self::AddPrivateToken(..) | Self::RemovePrivateToken(_) => FeatureLevel::FENCES,
+            _ => FeatureLevel::ETCD,
+        }
+    }
+
+    /// Whether no user may request it.
+    #[must_use]
+    pub fn is_for_servers(&self) -> bool {
+        matches!(
+            self,
+            Self::AddToken(..)
+                | Self::ResetRoot(_)
+                | Self::AddPrivateToken(..)
+                | Self::RemovePrivateToken(_)
+        )
+    }
+
     /// Checks the sizes of names, hashes and keys.
     pub(in crate::store) fn validate(&self) -> Result<(), Invalid> {
         let name = |name: &String| check_size("name", name.as_bytes(), NAME_BYTES_MAX as u32);
@@ -72,7 +97,11 @@ impl AuthChange {
             check_size("range end", end, SHORT_KEY_BYTES_MAX + 1)
         };
         match self {
-            Self::Enable | Self::Disable | Self::AddToken(..) => Ok(()),
+            Self::Enable
+            | Self::Disable
+            | Self::AddToken(..)
+            | Self::AddPrivateToken(..)
+            | Self::RemovePrivateToken(_) => Ok(()),
             Self::AddUser(user, password) | Self::SetPassword(user, password) => {
                 name(user).and(password.iter().try_for_each(hash))
             }
@@ -115,7 +144,8 @@ impl fmt::Display for AuthChange {
                 let range = Permission::from_etcd(PermissionKind::Read, key.clone(), end.clone());
                 write!(out, "role revoke-permission {} {}", words(role), range.keys())
             }
-            Self::AddToken(..) => write!(out, "auth token issued"),
+            Self::AddToken(..) | Self::AddPrivateToken(..) => write!(out, "auth token issued"),
+            Self::RemovePrivateToken(_) => write!(out, "auth token ended"),
             Self::ResetRoot(_) => write!(out, "auth reset-root"),
         }
     }

@@ -13,7 +13,7 @@ use super::permission::{Permission, PermissionKind};
 use super::spans::Spans;
 use crate::store::digest::Digest;
 
-/// A further token of a user ends the oldest one.
+/// A further token of a user ends the oldest one. Shared and private tokens count separately.
 pub const TOKENS_PER_USER_MAX: usize = 256;
 
 /// An upper bound of a snapshot record without its lists: a name, a hash and some numbers.
@@ -44,8 +44,12 @@ pub struct User {
     pub(super) id: u64,
     pub(super) password: Password,
     pub(super) roles: BTreeSet<String>,
-    /// Oldest first.
+    /// The tokens that several logins may share, oldest first.
     pub(super) tokens: VecDeque<TokenDigest>,
+    /// The tokens that belong to one login each, oldest first. They follow the other fields in a
+    /// snapshot, if there are any.
+    #[serde(skip)]
+    pub(in crate::store) private_tokens: VecDeque<TokenDigest>,
 }
 
 /// The password of a user.
@@ -105,7 +109,22 @@ impl User {
         self.roles.contains(ROOT)
     }
 
-    /// Whether a further token would displace the oldest one.
+    /// Whether this token belongs to one login of the user.
+    #[must_use]
+    pub fn has_private_token(&self, digest: TokenDigest) -> bool {
+        self.private_tokens.contains(&digest)
+    }
+
+    pub(super) fn drop_tokens(&mut self) {
+        self.tokens.clear();
+        self.private_tokens.clear();
+    }
+
+    fn all_tokens(&self) -> impl Iterator<Item = &TokenDigest> {
+        self.tokens.iter().chain(&self.private_tokens)
+    }
+
+    /// Whether a further shared token would displace the oldest one.
     #[must_use]
     pub fn is_at_token_limit(&self) -> bool {
         self.tokens.len() >= TOKENS_PER_USER_MAX
@@ -180,13 +199,13 @@ impl Auth {
         if let Password::Set(index, _) = user.password {
             self.logins.insert(index, Arc::clone(&user.name));
         }
-        for digest in &user.tokens {
+        for digest in user.all_tokens() {
             self.tokens.insert(*digest, Arc::clone(&user.name));
         }
         self.users.insert(Arc::clone(&user.name), Arc::new(user));
     }
 
-    /// Adds a user that another store had. It has no tokens.
+    /// Adds a user without tokens.
     pub(in crate::store) fn import_user(
         &mut self,
         name: &str,
@@ -194,8 +213,8 @@ impl Auth {
         password: Password,
         roles: Vec<String>,
     ) {
-        let (roles, tokens) = (roles.into_iter().collect(), VecDeque::new());
-        self.insert_user(User { name: name.into(), id, password, roles, tokens });
+        let (roles, (tokens, private_tokens)) = (roles.into_iter().collect(), Default::default());
+        self.insert_user(User { name: name.into(), id, password, roles, tokens, private_tokens });
     }
 
     pub(super) fn remove_user(&mut self, name: &str) {
@@ -204,7 +223,7 @@ impl Auth {
         if let Password::Set(index, _) = user.password {
             self.logins.remove(&index);
         }
-        for digest in &user.tokens {
+        for digest in user.all_tokens() {
             self.tokens.remove(digest);
         }
     }
@@ -237,7 +256,7 @@ impl Auth {
             std::mem::take(&mut self.tokens).values().cloned().collect();
         for name in names {
             if let Some(user) = self.users.get_mut(&name) {
-                Arc::make_mut(user).tokens.clear();
+                Arc::make_mut(user).drop_tokens();
             }
         }
     }
@@ -264,6 +283,9 @@ impl Auth {
         }
         digest.encoded(&(self.is_enabled, self.changes, self.roles.len() as u64));
         self.roles().for_each(|role| digest.encoded(&role));
-        self.users().for_each(|user| digest.encoded(user));
+        self.users().for_each(|user| match user.private_tokens.is_empty() {
+            true => digest.encoded(user),
+            false => digest.encoded(&(user, &user.private_tokens)),
+        });
     }
 }

@@ -83,14 +83,18 @@ impl Keyspace {
         txn: &'t Txn,
         level: FeatureLevel,
     ) -> Result<(Branch, Vec<&'t Step>), ReadError> {
-        if let Some(failed) = txn.fences.iter().position(|fence| !self.fence_holds(fence)) {
-            return Err(Rejection::FenceFailed(failed as u32).into());
-        }
+        self.check_fences(&txn.fences)?;
         let compared_max = match txn.dialect {
             Dialect::Etcd if level >= FeatureLevel::LARGE => NESTED_COMPARED_KEYS_MAX,
             Dialect::Etcd | Dialect::Native => COMPARED_KEYS_MAX,
         };
         self.checked_path(&txn.tree, (txn.dialect, compared_max), &mut Work::unlimited())
+    }
+
+    /// Fails with the position of the first fence that does not hold.
+    pub(in crate::store) fn check_fences(&self, fences: &[Fence]) -> Result<(), Rejection> {
+        let failed = fences.iter().position(|fence| !self.fence_holds(fence));
+        failed.map_or(Ok(()), |position| Err(Rejection::FenceFailed(position as u32)))
     }
 
     fn fence_holds(&self, fence: &Fence) -> bool {

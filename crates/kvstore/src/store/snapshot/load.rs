@@ -9,10 +9,10 @@ use super::history::HistoryLoader;
 use super::versions::VersionLoader;
 use super::{
     ALARM, ATTRIBUTES, AUTH, BASE_VERSION, CHECKPOINT, CHECKPOINTS_VERSION, CLIENT_URLS,
-    EMPTY_COMPACTION, END, End, FILES, FILES_VERSION, HEAD, HISTORY_VERSION, Head, KEY, Key,
-    LARGE_VERSION, LEASE, LEASE_CLOCK, LEASES_VERSION, MINUTE, OLDER, OWNED_SESSION, Older,
-    PURGE_FILES_VERSION, PURGE_VERSION, QUOTA, REFERENCE, ROLE, RestoreError, SESSION, Session,
-    TOMBSTONE, UPLOAD, USER,
+    EMPTY_COMPACTION, END, End, FENCES_FILES_VERSION, FENCES_VERSION, FILES, FILES_VERSION, HEAD,
+    HISTORY_VERSION, Head, KEY, Key, LARGE_VERSION, LEASE, LEASE_CLOCK, LEASES_VERSION, MINUTE,
+    OLDER, OWNED_SESSION, Older, PURGE_FILES_VERSION, PURGE_VERSION, QUOTA, REFERENCE, ROLE,
+    RestoreError, SESSION, Session, TOMBSTONE, UPLOAD, USER, USER_WITH_PRIVATE_TOKENS,
 };
 use crate::store::auth::{AuthError, Permission, User};
 use crate::store::codec::{self, DecodeError};
@@ -167,6 +167,7 @@ impl SnapshotCounter {
                 Ok(Parsed::End(end))
             }
             (QUOTA, Some(_)) if level >= FeatureLevel::PURGE => read_quota(body),
+            (USER_WITH_PRIVATE_TOKENS, Some(_)) if level >= FeatureLevel::FENCES => read_user(body),
             (_, Some(_)) if self.has_files => read_version_6_record(kind, body),
             (_, Some(_)) if level >= FeatureLevel::LARGE => read_version_5_record(kind, body),
             (_, Some(_)) if level >= FeatureLevel::ETCD => read_version_4_record(kind, body),
@@ -204,6 +205,12 @@ impl SnapshotCounter {
 
 fn read_quota(body: &[u8]) -> Result<Parsed<'_>, RestoreError> {
     Ok(Parsed::Quota(codec::exact("a quota", body)?))
+}
+
+fn read_user(body: &[u8]) -> Result<Parsed<'_>, RestoreError> {
+    let (mut user, private_tokens): (User, _) = codec::exact("a user", body)?;
+    user.private_tokens = private_tokens;
+    Ok(Parsed::Auth(AuthRecord::User(user)))
 }
 
 /// Reads one of the records that versions 4 to 6 add.
@@ -470,8 +477,8 @@ fn from_head(body: &[u8], has_files: bool) -> Result<Store, RestoreError> {
     let version = codec::take("the header", body)?.0;
     let (head, start): (Head, Option<HistoryStart>) = match (version, has_files) {
         (BASE_VERSION, false) => (codec::exact("the header", body)?, None),
-        (HISTORY_VERSION..=LARGE_VERSION | PURGE_VERSION, false)
-        | (FILES_VERSION | PURGE_FILES_VERSION, true) => {
+        (HISTORY_VERSION..=LARGE_VERSION | PURGE_VERSION | FENCES_VERSION, false)
+        | (FILES_VERSION | PURGE_FILES_VERSION | FENCES_FILES_VERSION, true) => {
             codec::exact("the header", body).map(|(head, it)| (head, Some(it)))?
         }
         _ => return Err(RestoreError::Version(version)),
@@ -502,7 +509,8 @@ fn from_head(body: &[u8], has_files: bool) -> Result<Store, RestoreError> {
             LEASES_VERSION => FeatureLevel::LEASES,
             CHECKPOINTS_VERSION => FeatureLevel::ETCD,
             LARGE_VERSION | FILES_VERSION => FeatureLevel::LARGE,
-            _ => FeatureLevel::PURGE,
+            PURGE_VERSION | PURGE_FILES_VERSION => FeatureLevel::PURGE,
+            _ => FeatureLevel::FENCES,
         };
         store.keyspace.begin_history(start);
     }

@@ -62,10 +62,16 @@
 //!  21 quota        prefix, limits, mode, what the prefix uses          after all alarms, by prefix
 //! ```
 //!
-//! The continuous backup of level 4 reads the head of a state, and stores the rest unread. For that
-//! program, a head of version 5 precedes the real one, which replaces it.
+//! A continuous backup reads the head of a state, and stores the rest unread. For a program of a
+//! lower level, a head of version 5 precedes the real one, which replaces it.
 //!
-//! Versions 1 to 6 are released. A new kind of record needs a new version and a new feature level,
+//! Versions 9 and 10 are versions 7 and 8 at feature level 6. They add:
+//!
+//! ```text
+//!  22 user         like 14, then the digests of its private tokens    instead of 14, if it has any
+//! ```
+//!
+//! Versions 1 to 8 are released. A new kind of record needs a new version and a new feature level,
 //! because released servers reject a snapshot with an unknown kind.
 
 mod history;
@@ -101,6 +107,8 @@ const LARGE_VERSION: u16 = 5;
 const FILES_VERSION: u16 = 6;
 const PURGE_VERSION: u16 = 7;
 const PURGE_FILES_VERSION: u16 = 8;
+const FENCES_VERSION: u16 = 9;
+const FENCES_FILES_VERSION: u16 = 10;
 
 /// No record is longer: the largest value there may be, or a session with all its replies.
 pub const RECORD_BYTES_MAX: u32 = 48 << 20;
@@ -127,6 +135,7 @@ const ALARM: u8 = 18;
 const FILES: u8 = 19;
 const REFERENCE: u8 = 20;
 const QUOTA: u8 = 21;
+const USER_WITH_PRIVATE_TOKENS: u8 = 22;
 
 #[derive(Serialize, Deserialize)]
 struct Head {
@@ -219,8 +228,10 @@ impl Store {
                 FeatureLevel::ETCD => CHECKPOINTS_VERSION,
                 FeatureLevel::LARGE if files.is_some() => FILES_VERSION,
                 FeatureLevel::LARGE => LARGE_VERSION,
-                _ if files.is_some() => PURGE_FILES_VERSION,
-                _ => PURGE_VERSION,
+                FeatureLevel::PURGE if files.is_some() => PURGE_FILES_VERSION,
+                FeatureLevel::PURGE => PURGE_VERSION,
+                _ if files.is_some() => FENCES_FILES_VERSION,
+                _ => FENCES_VERSION,
             };
             out.write(HEAD, &(self.head(version), history.start()))?;
             files.iter().try_for_each(|files| out.write(FILES, &files.header_sizes()))?;
@@ -239,7 +250,10 @@ impl Store {
             })?;
             self.auth.head().iter().try_for_each(|head| out.write(AUTH, head))?;
             self.auth.roles().try_for_each(|role| out.write(ROLE, &role))?;
-            self.auth.users().try_for_each(|user| out.write(USER, user))?;
+            self.auth.users().try_for_each(|user| match user.private_tokens.is_empty() {
+                true => out.write(USER, user),
+                false => out.write(USER_WITH_PRIVATE_TOKENS, &(user, &user.private_tokens)),
+            })?;
             self.uploads.records().try_for_each(|record| out.write(UPLOAD, &record))?;
             self.alarms.iter().try_for_each(|alarm| out.write(ALARM, &alarm))?;
             self.quotas().iter().try_for_each(|quota| out.write(QUOTA, quota))?;

@@ -319,10 +319,10 @@ fn a_handshake_is_checked() {
 
 #[test]
 fn builds_that_share_no_version_can_still_tell() {
-    let newer = VersionRange { min: 8, max: 9 };
+    let newer = VersionRange { min: 98, max: 99 };
     assert_eq!(VersionRange::OURS.common(newer), None);
-    assert_eq!(newer.common(VersionRange { min: 1, max: 8 }), Some(8));
-    let body = Bytes::from_static(b"KVCT\x08\x00\x09\x00what only version 8 knows");
+    assert_eq!(newer.common(VersionRange { min: 1, max: 98 }), Some(98));
+    let body = Bytes::from_static(b"KVCT\x62\x00\x63\x00what only version 98 knows");
     assert_eq!(Hello::peek_versions(&body), Ok(newer));
 }
 

@@ -39,6 +39,9 @@ fn changes() -> Vec<(&'static str, AuthChange)> {
         "set-password" C::SetPassword(..) => C::SetPassword("u".into(), None),
         "reset-root" C::ResetRoot(_) => C::ResetRoot(hash()),
         "disable" C::Disable => C::Disable,
+        "add-private-token" C::AddPrivateToken(..) => C::AddPrivateToken(2, TokenDigest([8; 16])),
+        "remove-private-token" C::RemovePrivateToken(_) =>
+            C::RemovePrivateToken(TokenDigest([8; 16])),
     })
 }
 
@@ -100,9 +103,9 @@ fn entry(sequence: u64, change: AuthChange) -> Bytes {
     envelope.wrap(&Extension::Auth(change).to_bytes(Some(tag)))
 }
 
-fn new_store() -> Store {
+fn new_store(level: FeatureLevel) -> Store {
     let mut store = Store::new(StoreLimits::default());
-    store.apply(1, &Action::RaiseLevel(FeatureLevel::ETCD).to_bytes(None)).unwrap();
+    store.apply(1, &Action::RaiseLevel(level).to_bytes(None)).unwrap();
     store
 }
 
@@ -140,7 +143,7 @@ pub(super) fn add(golden: &mut Golden) {
         golden
             .add(format!("auth/envelope/{name}"), &Envelope { caller, ..<_>::default() }.wrap(&[]));
     }
-    let mut store = new_store();
+    let mut store = new_store(FeatureLevel::ETCD);
     for ((name, change), sequence) in changes().into_iter().zip(6..) {
         let command = entry(sequence, change);
         golden.add(format!("auth/command/{name}"), &command);
@@ -149,6 +152,12 @@ pub(super) fn add(golden: &mut Golden) {
         }
         store.apply(store.applied() + 1, &command).unwrap();
     }
+    let mut store = new_store(FeatureLevel::FENCES);
+    let private = changes().into_iter().filter(|(name, _)| *name == "add-private-token");
+    for ((_, change), sequence) in changes().into_iter().take(6).chain(private).zip(6..) {
+        store.execute(store.applied() + 1, &entry(sequence, change)).unwrap().unwrap();
+    }
+    golden.add("level-6/snapshot-with-a-private-token", &written(store));
 }
 
 proptest! {
@@ -159,7 +168,7 @@ proptest! {
             0..24,
         ),
     ) {
-        let mut store = new_store();
+        let mut store = new_store(FeatureLevel::SUPPORTED);
         for (((_, change), edit), sequence) in picked.into_iter().zip(6..) {
             let mut command = entry(sequence, change).to_vec();
             edit.iter().for_each(|(at, byte)| *at.get_mut(&mut command) = byte % 16);

@@ -93,7 +93,7 @@ pub(super) fn add_with_levels(golden: &mut Golden) {
 
 #[test]
 fn released_protocol_versions_keep_their_feature_levels() {
-    assert_eq!([3, 4, 5, 6].map(level_of_version), [0, 2, 3, 4].map(FeatureLevel));
+    assert_eq!([3, 4, 5, 6, 7].map(level_of_version), [0, 2, 3, 4, 5].map(FeatureLevel));
     assert_eq!(level_of_version(crate::wire::PROTOCOL_VERSION_MAX), FeatureLevel::SUPPORTED);
 }
 

@@ -117,6 +117,7 @@ fn transactions(golden: &mut Golden) {
 }
 
 fn commands(golden: &mut Golden) {
+    let fences = || vec![Fence::new("a", Revision(7))];
     let actions = every!(Action {
         "raise-level" Action::RaiseLevel(_) => Action::RaiseLevel(FeatureLevel::HISTORY),
         "txn" Action::Txn(_) => Action::Txn(txn()),
@@ -126,9 +127,13 @@ fn commands(golden: &mut Golden) {
         "grant" Action::Grant(..) => Action::Grant(Some(lease()), TTL),
         "revoke" Action::Revoke(_) => Action::Revoke(lease()),
         "expire" Action::Expire(_) => Action::Expire(grant()),
+        "fenced-compact" Action::FencedCompact(..) =>
+            Action::FencedCompact(Revision(300), fences()),
+        "fenced-revoke" Action::FencedRevoke(..) => Action::FencedRevoke(lease(), fences()),
     });
     for (name, action) in actions {
-        golden.add(format!("version-4/command/{name}"), &action.to_bytes(None));
+        let version = if action.level() == FeatureLevel::FENCES { 8 } else { 4 };
+        golden.add(format!("version-{version}/command/{name}"), &action.to_bytes(None));
     }
     let revision = Revision(7);
     let rejections = every!(Rejection {
