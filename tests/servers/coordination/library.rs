@@ -166,6 +166,6 @@ async fn write_with_a_stale_fence(unfenced: &Client) {
         assert_eq!(error.kind(), ErrorKind::LeaseLost, "{error}");
     }
     assert_eq!(kv.get("a").await.unwrap(), None);
-    kv.revoke_lease(kv.grant_lease(HOUR).await.unwrap()).await.unwrap();
+    unfenced.revoke_lease(kv.grant_lease(HOUR).await.unwrap()).await.unwrap();
     unfenced.set("done/stale", "").await.unwrap();
 }
