@@ -333,6 +333,19 @@ fn a_snapshot_goes_through_a_pipe() {
 }
 
 #[test]
+fn a_failed_command_before_a_pipe_does_not_erase_a_value() {
+    let cluster = Cluster::started(KVCTL, 1);
+    cluster.sh("kvctl set a 1").expect_code(0);
+    for write in ["set a -", "cas a 1 -"] {
+        let line = format!("kvctl get missing -o value | kvctl {write}");
+        cluster.sh(&line).expect_text(2, "standard input is empty");
+    }
+    assert_eq!(cluster.sh("kvctl get a").stdout, "1\n");
+    let emptied = cluster.sh("true | kvctl -q set a @/dev/stdin && kvctl get a").expect_code(0);
+    assert_eq!(emptied.stdout, "\n");
+}
+
+#[test]
 fn keys_that_differ_look_different_in_a_list() {
     let cluster = Cluster::started(KVCTL, 1);
     cluster.kvctl(&["set", "x\\ny", "a\\tb"]).expect_code(0);

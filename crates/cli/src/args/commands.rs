@@ -92,7 +92,10 @@ Examples:
 
 If a condition is not met, nothing is written and the command exits with code 5. If the outcome
 of the write is unknown, the command prints a request ID and exits with code 8. Retry with
---request and that ID; the write is applied at most once.")]
+--request and that ID; the write is applied at most once.
+
+Empty standard input is an error, so that a failed command before a pipe erases no value. To
+accept it, use @/dev/stdin in place of -.")]
 pub(crate) struct SetArgs {
     /// Key to write
     #[arg(value_parser = values::raw(), add = Completes::Keys)]

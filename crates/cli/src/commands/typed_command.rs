@@ -72,9 +72,9 @@ impl TypedCommand {
     }
 
     /// The same command, typed on a command line that gives it its value on standard input; `None`
-    /// if the value is too long for that, or no shell can write it.
+    /// if the value is empty or too long for that, or no shell can write it.
     pub(super) fn with_piped(&self, value: &[u8]) -> Option<Vec<String>> {
-        if value.len() > VALUE_BYTES_MAX || value.contains(&0) {
+        if value.is_empty() || value.len() > VALUE_BYTES_MAX || value.contains(&0) {
             return None;
         }
         let program =

@@ -312,9 +312,15 @@ async fn read_value(context: &CommandContext, source: ValueSource) -> Result<Byt
                 context.note("type the value, then press Ctrl-D");
             }
             let read = || read_all(io::stdin().lock());
-            blocking(read).await.map_err(|error| {
+            let value = blocking(read).await.map_err(|error| {
                 Failure::new(Exit::Unexpected, format!("cannot read standard input: {error}"))
-            })
+            })?;
+            // A command that fails before a pipe prints nothing, and must not erase the value.
+            if value.is_empty() {
+                return Err(Failure::usage("standard input is empty; nothing was written")
+                    .hint("to store an empty value, pass '' or @/dev/stdin in place of -"));
+            }
+            Ok(value)
         }
     }
 }
