@@ -57,7 +57,7 @@ fn the_last_line_wins_leases_are_skipped_and_a_dry_run_writes_nothing() {
     let done = printed(&cluster, "kvctl import in --if-absent");
     assert!(done.ends_with("2 unchanged, 1 with a lease skipped\n"), "{done}");
     assert_eq!(all(), "a\t1\nold\t0\n");
-    printed(&cluster, "kvctl import in");
+    cluster.sh("kvctl -q import in").expect_text(0, "skipped 1 key attached to a lease");
     assert_eq!(all(), "a\t2\nold\t1\n");
 }
 
@@ -95,7 +95,6 @@ fn a_file_with_a_bad_line_is_refused_before_anything_is_written() {
     }
     cluster.sh("kvctl import - < in").expect_text(2, "nothing was written");
     cluster.sh("kvctl import in --from-line 9").expect_text(2, "ends at line 3");
-    assert!(cluster.sh("kvctl import -").expect_code(0).stderr.contains("the input is empty"));
     let document = printed(&cluster, "kvctl show -o json");
     let foreign: [(&[u8], &str); 5] = [
         (RELEASED, "kvctl snapshot show in | kvctl import -"),
@@ -210,4 +209,20 @@ fn an_export_does_not_keep_the_server_waiting_for_a_slow_reader() {
     cluster.kill_all();
     assert!(io::read_to_string(export.child.stdout.take().unwrap()).unwrap() == all);
     assert_eq!(export.wait(), Some(0));
+}
+
+#[test]
+fn the_output_of_a_failed_export_is_refused() {
+    let cluster = started(1);
+    cluster.sh("kvctl export --rev 99 | kvctl import -").expect_text(2, "the input is empty");
+    cluster.sh("kvctl export | kvctl import - --allow-partial").expect_code(0);
+
+    // The keys exceed the buffers of the connection, so the export still needs the server.
+    let value = "x".repeat(1_100_000);
+    write(&cluster, "in", (0..24).map(|key| line(&key.to_string(), &value)).collect::<String>());
+    printed(&cluster, "kvctl import in --timeout 60s");
+    let reader = format!("dd bs=1 count=1; kill -KILL {}; cat", cluster.server("s1").pid());
+    let export = cluster.sh(&format!("TMPDIR=missing kvctl export | ({reader}) > out"));
+    export.expect_text(0, "the output is incomplete");
+    cluster.sh("kvctl import out").expect_text(2, "the input is truncated");
 }

@@ -37,7 +37,7 @@ Examples:
 
 The output is one JSON object per line, regardless of -o. All keys are read at the same revision,
 which -v prints. Keys attached to a lease are skipped, and their number is reported on stderr.
-The output is complete only if the exit code is 0.
+If the export fails, its output is empty or ends inside a line, and import refuses it.
 
 The --timeout option applies to each chunk of the response, not to the whole export. If the
 output is consumed slowly, the rest is buffered in a temporary file in TMPDIR. See
@@ -88,7 +88,7 @@ pub(crate) struct ImportArgs {
     /// Accept an etcd response without any value, which looks like that of --keys-only
     #[arg(long)]
     pub(crate) allow_empty_values: bool,
-    /// Accept etcd output that lacks keys because of --limit
+    /// Accept empty input, or etcd output that lacks keys because of --limit
     #[arg(long)]
     pub(crate) allow_partial: bool,
     /// Validate the input and compare it with the cluster, without writing

@@ -1,6 +1,9 @@
 //! `export`: the keys of one revision as JSON lines. A server ends a scan that its client stops
 //! reading, and its revision may be compacted by then. So the scan never waits long for the reader
 //! of standard output: what a slow reader has not taken goes to a temporary file.
+//!
+//! Until the scan is complete, the output ends inside a line. An export that fails or is killed
+//! therefore leaves invalid JSON, which `import` refuses.
 
 use std::fs::File;
 use std::io::{self, Read, Seek, Write};
@@ -23,12 +26,15 @@ use crate::requests::Selection;
 const CHUNK_BYTES: usize = 1 << 20;
 /// A reader that takes longer for a chunk is slow. Servers wait 30 s.
 const CHUNK_TIMEOUT: Duration = Duration::from_secs(2);
+const LINE_END: &str = "}\n";
 
 /// A scan that is being printed.
 struct Export {
     stream: ListStream,
     /// So many keys were left out. Without their holders they would never expire.
     leased_keys: u64,
+    /// The end of the previous chunk's last line, with which the next chunk begins.
+    held_back: Vec<u8>,
 }
 
 /// `kvctl export`.
@@ -38,7 +44,7 @@ pub(super) async fn run(context: &CommandContext, args: ExportArgs) -> Result<()
     let list = args.at.apply(context.client().list(&prefix));
     let stream = context.stream(&Selection::Prefix(prefix), list).await?;
     let beginning = stream.cursor();
-    let mut export = Export { stream, leased_keys: 0 };
+    let mut export = Export { stream, leased_keys: 0, held_back: Vec::new() };
     let printed = print_all(&mut export, |stream| context.trace(stream.revision(), start)).await;
     if export.leased_keys > 0 {
         let text = format!("skipped {} attached to a lease", keys_in_words(export.leased_keys));
@@ -68,18 +74,20 @@ async fn print_all(export: &mut Export, on_received: impl Fn(&ListStream)) -> Re
     Ok(())
 }
 
-/// Whole lines; `None` behind the last one.
+/// Returns the next part of the output, or `None` after the last one.
 async fn next_chunk(export: &mut Export) -> Result<Option<Vec<u8>>, Failure> {
-    let mut chunk = Vec::new();
-    while chunk.len() < CHUNK_BYTES
-        && let Some(entry) = export.stream.next().await?
-    {
+    let mut chunk = std::mem::take(&mut export.held_back);
+    while chunk.len() < CHUNK_BYTES {
+        let Some(entry) = export.stream.next().await? else {
+            return Ok((!chunk.is_empty()).then_some(chunk));
+        };
         match entry.lease {
             Some(_) => export.leased_keys += 1,
             None => key_output::print_line(&mut chunk, Format::Jsonl, &entry, Shown::Value)?,
         }
     }
-    Ok((!chunk.is_empty()).then_some(chunk))
+    export.held_back = chunk.split_off(chunk.len() - LINE_END.len());
+    Ok(Some(chunk))
 }
 
 /// On another thread, so that the scan and Ctrl-C do not wait for the reader.

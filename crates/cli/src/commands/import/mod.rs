@@ -18,6 +18,7 @@ use std::time::Duration;
 use indicatif::{ProgressBar, ProgressFinish, ProgressStyle};
 use serde_json::{Value, json};
 
+use super::write::keys_in_words;
 use crate::args::ImportArgs;
 use crate::context::{CommandContext, ask, can_ask};
 use crate::exit::Exit;
@@ -32,6 +33,8 @@ use source::Source;
 /// How long Ctrl-C waits for the writes in flight, so that their outcome is known.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(1);
 const NOTHING_WRITTEN: &str = "nothing was written";
+const EMPTY_INPUT: &str =
+    "the input is empty; if it came from an export, check the export's prefix and exit code";
 const ETCD_NOTE: &str = "an import does not keep etcd's revisions, leases or users; to replace an \
     etcd cluster, see MIGRATION.md in the manual";
 
@@ -59,12 +62,17 @@ pub(super) async fn run(
     }
     let lines = pipeline.next_line - args.from_line;
     if pipeline.next_line == 1 {
-        context.note(
-            "the input is empty; if it came from an export, check the export's prefix and exit \
-             code",
-        );
+        // Unlike the documents of etcd and Consul, no lines are also what a failed export prints.
+        if pipeline.format == Format::JsonLines && !args.allow_partial {
+            return Err(Failure::usage(EMPTY_INPUT).hint("to accept it, add --allow-partial"));
+        }
+        context.note(EMPTY_INPUT);
     } else if pipeline.format == Format::Etcd {
         context.note(ETCD_NOTE);
+    }
+    if counts.skipped_leases > 0 && context.is_quiet() && !args.dry_run {
+        let text = format!("skipped {} attached to a lease", keys_in_words(counts.skipped_leases));
+        context.notice(&text, &json!({ "skipped_leases": counts.skipped_leases }));
     }
     let summary =
         ImportSummary { counts, lines, format: pipeline.format, is_dry_run: args.dry_run };
