@@ -193,6 +193,9 @@ fn a_backup_that_was_down_too_long_records_a_gap_and_old_files_expire() {
     extract(revision + 1).expect_text(13, "in a gap").expect_text(13, &format!("--rev {revision}"));
     extract(2).expect_code(0);
     archive.command(&cluster, "verify", "").expect_output("gap ");
+    let history = |options| cluster.sh(&format!("kvctl -q history a --from archive {options}"));
+    assert!(history(String::new()).expect_text(13, "has a gap").stdout.starts_with("put\t2\ta"));
+    history(format!("--rev {}", after_gap + 1)).expect_code(0);
     stop(backup);
 
     let _backup = archive.run(&cluster, "--interval 50ms --keep 1s");

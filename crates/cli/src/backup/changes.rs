@@ -18,6 +18,7 @@ use super::layout::{Base, Segment};
 use super::replay::{classify, entries_after, load, no_base_yet};
 use crate::args::{ReadArchiveArgs, StorageArgs};
 use crate::destination::Destination;
+use crate::exit::Exit;
 use crate::failure::Failure;
 use crate::key_filter::KeyFilter;
 use crate::local_time::{describe, local};
@@ -44,8 +45,8 @@ pub(crate) struct Coverage {
     pub(crate) last: Moment,
     /// The archive has all changes until this time.
     pub(crate) until_ms: u64,
-    /// The failure to report at the end, if a file was missing or damaged.
-    pub(crate) damage: Option<Failure>,
+    /// The failure to report at the end, if damage or a gap may have hidden changes.
+    pub(crate) incomplete: Option<Failure>,
 }
 
 type Visit<'a> = &'a mut dyn FnMut(ArchivedRevision) -> Result<ControlFlow<()>, Failure>;
@@ -90,6 +91,7 @@ impl Reader<'_> {
         if !query.starts_after(oldest.first) {
             console.note(&format!("the archive starts at {}", describe(oldest.first)));
         }
+        let mut gaps = Vec::new();
         for (place, range) in ranges.iter().enumerate() {
             if range.first.time_ms > query.until_ms || self.read_range(range)?.is_break() {
                 break;
@@ -99,16 +101,31 @@ impl Reader<'_> {
                 continue;
             }
             self.problems.extend(range.problem.clone());
-            if let Some(next) = next.map(describe) {
-                let until = local(range.until_ms);
-                console.warn(&format!("the archive has a gap from {until} to {next}"));
+            if let Some(next) = next.filter(|next| next.revision > range.last.revision) {
+                let (from, to) = (local(range.until_ms), describe(next));
+                gaps.push(format!("the archive has a gap from {from} to {to}"));
             }
         }
-        let damage = self.problems.first().map(|problem| {
-            let failure = Failure::from(problem.clone()).detail("the list may lack changes");
-            failure.hint(self.archive.verify_hint())
-        });
-        Ok(Coverage { first: oldest.first, last: newest.last, until_ms: newest.until_ms, damage })
+        let explained = |failure: Failure| {
+            gaps.iter().fold(failure.detail("the list may lack changes"), Failure::detail)
+        };
+        let incomplete = match self.problems.first() {
+            Some(problem) => {
+                Some(explained(problem.clone().into()).hint(self.archive.verify_hint()))
+            }
+            None if gaps.is_empty() => None,
+            None => {
+                let failure =
+                    Failure::new(Exit::Compacted, "the archive lacks a part of the period");
+                Some(explained(failure).hint("to exclude a gap, use --since, --until or --rev"))
+            }
+        };
+        Ok(Coverage {
+            first: oldest.first,
+            last: newest.last,
+            until_ms: newest.until_ms,
+            incomplete,
+        })
     }
 
     fn read_range(&mut self, range: &Range) -> Result<ControlFlow<()>, Failure> {

@@ -88,7 +88,7 @@ fn list(
         None => {}
     }
     mistakes.iter().zip(commands).for_each(|(it, command)| console.note(&advice(it, command)));
-    coverage.damage.map_or(Ok(()), Err)
+    coverage.incomplete.map_or(Ok(()), Err)
 }
 
 /// Lines are printed as they are known. A table or a document waits for the last.
