@@ -1,6 +1,7 @@
 //! A server must not act on old permissions after a restart or a snapshot install.
 
 use kvstore::wire::Consistency;
+use kvstore::wire::activity::ActivityRequest;
 use kvstore::wire::admin::Transfer;
 use kvstore::wire::request::Log;
 use kvstore::wire::snapshot::SnapshotRequest;
@@ -25,7 +26,7 @@ pub(crate) fn a_revocation_holds_after_a_restart_without_a_quorum(fixture: &mut 
     fixture.admin("Auth/UserGrantRole", json!({ "user": "operator", "role": "root" }));
     outgrow_log(fixture);
     let log = Log { timeout_ms: TIMEOUT_MS, from: 1, limit: 1 };
-    let operator = |fixture: &Fixture| Connection::open(fixture, "s1", Some("operator"), 4);
+    let operator = |fixture: &Fixture| Connection::open(fixture, "s1", Some("operator"), 7);
     assert!(matches!(operator(fixture).response(fixture, &log), Response::LogEntries(_)));
     // The snapshot of s1 has the grant, and only its log has the revocation.
     fixture.admin("Auth/UserRevokeRole", json!({ "name": "operator", "role": "root" }));
@@ -34,8 +35,10 @@ pub(crate) fn a_revocation_holds_after_a_restart_without_a_quorum(fixture: &mut 
     fixture.cluster.start("s1");
     let (consistency, route) = (Consistency::Stale, Route::Any);
     let backup = SnapshotRequest { timeout_ms: TIMEOUT_MS, consistency, route };
-    for mut connection in [operator(fixture), Connection::open(fixture, "s1", None, 4)] {
+    let activity = ActivityRequest { timeout_ms: TIMEOUT_MS };
+    for mut connection in [operator(fixture), Connection::open(fixture, "s1", None, 7)] {
         assert_ne!(connection.outcome(fixture, &log), Outcome::Allowed);
+        assert_ne!(connection.outcome(fixture, &activity), Outcome::Allowed);
         assert_ne!(connection.outcome(fixture, &backup), Outcome::Allowed);
         assert_ne!(connection.outcome(fixture, &get("k/a", consistency)), Outcome::Allowed);
     }

@@ -119,7 +119,7 @@ impl Host for Server {
             Inspection::Details => Report::Details(Box::new(self.detail_report())),
             Inspection::Metrics => Report::Metrics(Box::new(self.metrics())),
             Inspection::Overview(reports) => Report::Overview(self.overview(reports)),
-            Inspection::Activity(reports) => self.activity(reports),
+            Inspection::Activity(reports) => self.activity(reports)?,
             Inspection::Log { from, limit } => {
                 Report::Log(log_entries(&mut self.local, from, limit)?)
             }

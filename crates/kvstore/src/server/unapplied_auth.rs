@@ -1,6 +1,6 @@
 //! After a restart, a store is as old as its snapshot until the server learns what is committed. It
-//! may then allow what later entries of the log forbid. Only `kvctl log` shows data in that state,
-//! so it first looks for such entries.
+//! may then allow what later entries of the log forbid. Only `kvctl log` and `kvctl top` show keys
+//! in that state, so they first look for such entries.
 
 use raft::node::{EntryKind, Index, Term};
 use raft::replica::Replica;
@@ -38,8 +38,8 @@ impl UnappliedAuth {
         for entry in entries.iter().take_while(|entry| entry.index <= end) {
             if entry.kind == EntryKind::Command && changes_auth(&entry.payload.bytes) {
                 let message = "this server has not applied its latest users and roles, so it \
-                               cannot show its log yet; wait for a leader, or stop the server and \
-                               run `kvctl wal dump`";
+                               cannot check permissions yet; wait for a leader, or stop the server \
+                               and read its log with `kvctl wal dump`";
                 return Err(ServiceError::not_applied(ErrorKind::NotReady, message));
             }
             (self.clear_through, self.term) = (entry.index, Some(entry.term));

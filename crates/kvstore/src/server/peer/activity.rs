@@ -6,12 +6,20 @@ use raft::node::Member;
 
 use super::report_cache::{Exchange, REPORT_AGE_MAX};
 use crate::server::state::Server;
-use crate::service::{PeerReports, Report};
+use crate::service::{PeerReports, Report, ServiceError};
 use crate::wire::activity::{Activity, ClusterActivity};
 use crate::wire::server_report::ReportMessage;
 
 impl Server {
-    pub(crate) fn activity(&mut self, reports: PeerReports) -> Report {
+    pub(crate) fn activity(&mut self, reports: PeerReports) -> Result<Report, ServiceError> {
+        // The caller was checked against the store. Once the store is current and has auth enabled,
+        // unapplied entries are mostly logins, which must not block this report.
+        let has_auth = self.local.store().is_some_and(|store| store.auth().is_enabled());
+        if let Some(running) = self.local.running_mut()
+            && (!has_auth || running.unconfirmed_through().is_some())
+        {
+            running.check_auth_is_current()?;
+        }
         let members = self.local.node().map(|node| node.configuration().members());
         let mut others = Vec::from_iter(members.into_iter().flatten());
         others.retain(|member| *member != self.local.me);
@@ -37,7 +45,7 @@ impl Server {
         let mut all = Vec::from_iter(others.into_iter().map(report_of));
         all.push((self.local.me.id.to_string(), Some(own)));
         all.sort_by(|one, other| one.0.cmp(&other.0));
-        Report::Activity { report: ClusterActivity(all), is_awaited }
+        Ok(Report::Activity { report: ClusterActivity(all), is_awaited })
     }
 
     /// Handles the report of a member, or its request for one.
