@@ -5,7 +5,7 @@
 #
 # A lock is not enough. It prevents concurrent runs, but it is released when the first job exits,
 # so a machine that waited or whose clock is behind would run the job again. Instead, the first
-# machine claims the date with a key that outlives the job and then expires.
+# machine claims the date with a key that outlives that day and then expires.
 #
 # The job runs at most once: if the machine fails during the job, no other machine takes over.
 # All machines must use the same time zone, and each job needs its own NAME. If you put the kvctl
@@ -15,7 +15,7 @@ set -u
 name=$1
 shift
 
-error=$(kvctl set "cron/$name/$(date +%F)" "$(uname -n)" --if-absent --ttl 20h 2>&1) && exec "$@"
+error=$(kvctl set "cron/$name/$(date +%F)" "$(uname -n)" --if-absent --ttl 2d 2>&1) && exec "$@"
 code=$?
 [ $code = 5 ] && exit 0 # Another machine claimed this date.
 echo "the job was not started: $error" >&2

@@ -20,6 +20,8 @@ fn a_nightly_job_runs_once_where_a_lock_would_run_it_three_times() {
     output(&cluster, "echo 'echo 2030-01-01' >date; chmod +x date");
     let nightly = format!("'{EXAMPLES}/nightly.sh' nightly echo ran");
     assert_eq!(output(&cluster, &format!("{nightly} & {nightly} & wait; {nightly}")), "ran");
+    let left = output(&cluster, "kvctl lease show $(kvctl lease list -o value) -o value");
+    assert!(left.parse::<u64>().unwrap() > 25 * 3600, "the claim ends before its day: {left}");
     let locked = output(&cluster, "for i in 1 2 3; do kvctl lock x -- echo ran & done; wait");
     assert_eq!(locked, "ran\nran\nran");
     cluster.kill_all();
