@@ -4,6 +4,7 @@
 //! Locks have the keys of etcd's recipes: each contender creates `NAME/LEASE-ID` on its lease, and
 //! the key below `NAME/` with the lowest create revision holds the lock.
 
+use crate::store::command::Words;
 use crate::store::txn::{Transaction, TxnOperation};
 use crate::store::{Content, Fence, Keys, LeaseId, Order, Revision, SetLease, Ttl};
 use bytes::Bytes;
@@ -78,6 +79,34 @@ pub(super) fn lease_of_lock_key(key: &[u8]) -> Option<LeaseId> {
     let lease: LeaseId = str::from_utf8(id).ok()?.parse().ok()?;
     // Every ID that the store generates has 16 digits, so `jobs/17` is an ordinary key.
     (id.len() == 16 && lock_key(name, lease) == key).then_some(lease)
+}
+
+/// Makes each write to the key of a fence keep that key's lease. Otherwise the key would outlive
+/// its holder, or expire while the holder still relies on the lock.
+///
+/// # Errors
+/// A write moves the key of a lock to another lease. The error is the message for the user.
+pub fn keep_fences_on_their_leases(txn: &mut Transaction) -> Result<(), String> {
+    let Transaction { then, otherwise, fences, .. } = txn;
+    for operation in then.iter_mut().chain(otherwise) {
+        let TxnOperation::Set { key, lease, .. } = operation else { continue };
+        if !fences.iter().any(|fence| fence.key == *key) {
+            continue;
+        }
+        match (*lease, lease_of_lock_key(key)) {
+            (SetLease::None, _) => *lease = SetLease::Keep,
+            (SetLease::Keep, _) | (_, None) => {}
+            (SetLease::Existing(id), Some(own)) if id == own => {}
+            (SetLease::Existing(_) | SetLease::New(_), Some(_)) => {
+                return Err(format!(
+                    "the key `{}` holds a lock and must stay on the lock's lease; write it \
+                     without a TTL or another lease",
+                    Words(key)
+                ));
+            }
+        }
+    }
+    Ok(())
 }
 
 /// Parses the value of [`FENCE_VARIABLE`].

@@ -84,6 +84,21 @@ fn preconditions_follow_rfc_9110() {
 }
 
 #[test]
+fn a_holder_that_writes_its_own_key_keeps_it_on_its_lease() {
+    let (cluster, server) = single("");
+    let granted = cluster.kvctl(&["lease", "grant", "1h", "-o", "value"]).expect_code(0).stdout;
+    let lease = granted.trim();
+    let key = format!("election/{lease}");
+    let token = &jsonl(&cluster, &format!("set {key} old --lease {lease}"))[0]["revision"];
+    let path = format!("/v1/kv/{key}?fence={key}:{token}");
+    let (status, written) = request(server, "PUT", &path, "", "new");
+    assert_eq!((status, &written["lease"]), (200, &json!(lease)));
+    assert_eq!(failure(request(server, "PUT", &format!("{path}&ttl=9h"), "", "")), "400 usage");
+    cluster.kvctl(&["lease", "revoke", lease]).expect_code(0);
+    assert_eq!(failure(request(server, "PUT", &path, "", "late")), "409 lease_lost");
+}
+
+#[test]
 fn a_ttl_expires_and_a_failed_write_leaves_no_lease() {
     let (cluster, server) = single("");
     let token = put(server, "lock/a%20b", "");

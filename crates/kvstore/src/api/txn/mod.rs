@@ -6,15 +6,15 @@ pub use self::parts::{Compare, GetOp, Op, SetOp};
 
 use super::client::{Client, Pending};
 use super::error::{Error, ErrorKind};
-use super::holder::lease_of_lock_key;
+use super::holder::keep_fences_on_their_leases;
 use super::read::{KeyValue, Page};
 use super::results::{Deleted, Written, store_answer};
 use crate::client::{RequestId, Transport, WriteOptions};
-use crate::store::command::{CommandLimits, Words};
+use crate::store::command::CommandLimits;
 use crate::store::txn::{
     Branch, OperationResult, ResultsPage, Transaction, TxnOperation, TxnOutcome,
 };
-use crate::store::{KeyState, Keys, Rejection, Revision, SetLease};
+use crate::store::{KeyState, Keys, Rejection, Revision};
 use crate::wire::query::{QuerySubject, StoreAnswer};
 use crate::wire::request::Content;
 use crate::wire::{Consistency, Response};
@@ -164,7 +164,7 @@ impl Txn {
 
     async fn run(mut self) -> Result<TxnResponse, Error> {
         self.mistake.clone().map_or(Ok(()), Err)?;
-        self.keep_fences_on_their_leases()?;
+        keep_fences_on_their_leases(&mut self.txn).map_err(Error::usage)?;
         self.txn.validate(&CommandLimits::default()).map_err(Error::invalid)?;
         let answer = self.client.txn(&self.txn, self.options).await?;
         if let Response::Store(answer) = &answer
@@ -183,31 +183,6 @@ impl Txn {
         let TxnOutcome { revision, branch, wrote } = outcome;
         let results = results.map_err(|error| error.after_txn(revision));
         Ok(TxnResponse { succeeded: branch == Branch::Then, revision, wrote, results })
-    }
-
-    /// A holder that gives its own key a new value must not take it off its lease. The key would
-    /// outlive the holder, or expire while the holder still relies on the lock.
-    fn keep_fences_on_their_leases(&mut self) -> Result<(), Error> {
-        let Transaction { then, otherwise, fences, .. } = &mut self.txn;
-        for operation in then.iter_mut().chain(otherwise) {
-            let TxnOperation::Set { key, lease, .. } = operation else { continue };
-            if !fences.iter().any(|fence| fence.key == *key) {
-                continue;
-            }
-            match (*lease, lease_of_lock_key(key)) {
-                (SetLease::None, _) => *lease = SetLease::Keep,
-                (SetLease::Keep, _) | (_, None) => {}
-                (SetLease::Existing(id), Some(own)) if id == own => {}
-                (SetLease::Existing(_) | SetLease::New(_), Some(_)) => {
-                    return Err(Error::usage(format!(
-                        "the key `{}` holds a lock and must stay on the lock's lease; write it \
-                         without a TTL or another lease",
-                        Words(key)
-                    )));
-                }
-            }
-        }
-        Ok(())
     }
 
     /// Fetches the pages after the first, if there are any.
