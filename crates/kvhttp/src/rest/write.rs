@@ -6,6 +6,7 @@ use http::header::{CONTENT_LENGTH, CONTENT_RANGE, ETAG};
 use http::{Response, StatusCode};
 use kvstore::Revision;
 use kvstore::config::parse_ttl;
+use kvstore::holder::keep_fences_on_their_leases;
 use kvstore::service::{ResponseBody as ServiceBody, TxnResults};
 use kvstore::store::command::Command;
 use kvstore::store::txn::{Branch, Transaction, TxnOperation};
@@ -142,12 +143,13 @@ impl Write<'_> {
         let is_delete = matches!(operation, TxnOperation::Delete(_));
         let mut expected = None;
         loop {
-            let txn = Transaction {
+            let mut txn = Transaction {
                 comparisons: self.preconditions.comparisons(&self.key, expected),
                 then: vec![operation.clone()],
                 otherwise: Vec::new(),
                 fences: self.fences.clone(),
             };
+            keep_fences_on_their_leases(&mut txn).map_err(Error::usage)?;
             let ServiceBody::Txn(_, results) =
                 self.propose(Action::Txn(txn).to_bytes(None)).await?
             else {
