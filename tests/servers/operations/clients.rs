@@ -41,6 +41,25 @@ fn put(gateway: Gateway, key: &str, bytes: usize) -> (u16, String) {
 }
 
 #[test]
+fn a_restarted_server_shows_no_keys_before_it_has_applied_that_auth_is_enabled() {
+    let mut cluster = with_quotas(3, "");
+    enable_auth(&cluster);
+    cluster.sh(&format!("{ROOT} set app/a 1")).expect_code(0);
+    let leader = cluster.sh(&format!("{ROOT} leader show")).expect_code(0).stdout;
+    let id = leader.split_whitespace().next().unwrap().to_owned();
+    cluster.kill_all();
+    cluster.start(&id);
+    let kvctl = format!("kvctl -e {} --timeout 2s", cluster.server(&id).address());
+    let is_slow_put = |line: &String| line.contains(r#""operation":"put""#);
+    let logged = eventually("a slow request", LIMIT, || {
+        cluster.sh(&format!("{kvctl} set app/private 1"));
+        cluster.server(&id).events().lines().into_iter().find(is_slow_put)
+    });
+    assert!(!logged.contains("app/private"), "{logged}");
+    cluster.sh(&format!("{kvctl} top --once")).expect_text(7, "no leader");
+}
+
+#[test]
 fn top_names_the_clients_of_all_members() {
     let cluster = with_quotas(3, "");
     enable_auth(&cluster);
