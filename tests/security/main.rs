@@ -3,6 +3,7 @@
 //! authorization.
 
 mod certificates;
+mod exposure;
 mod load;
 mod manual;
 mod members;
@@ -35,6 +36,12 @@ fn main() -> ExitCode {
     let in_namespaces = trials![network::obstacle().or_else(|| missing(&["curl", "openssl"])) =>
         setup::every_command_of_the_manual_works_across_network_namespaces,
         setup::off_loopback_a_server_needs_tls_or_the_insecure_option,
+        exposure::a_public_peer_url_opens_no_store_whose_clients_are_on_loopback,
+        exposure::one_reachable_client_url_is_enough,
+        exposure::a_wildcard_certificate_admits_a_peer_by_its_reverse_name,
+        exposure::a_rebound_host_name_reaches_no_keys_on_any_plaintext_listener,
+        exposure::tls_without_authentication_serves_only_local_clients,
+        exposure::a_password_crosses_the_network_in_plaintext_only_on_request,
     ];
     let with_openssl = trials![missing(&["openssl"]) =>
         rotation::a_reloaded_crl_closes_the_connection_of_a_revoked_client,

@@ -73,7 +73,7 @@ pub(crate) fn off_loopback_a_server_needs_tls_or_the_insecure_option() {
     site.stop(1);
 
     site.reconfigure("client_ca", "# client_ca");
-    site.start(1);
+    site.serve(1, "--id s1 --insecure");
     assert!(status(&site).contains(open));
     site.events(1).and_earlier().expect("warning", &[open]);
     site.ok("kvctl user add root:secret; kvctl user grant-role root root; kvctl auth enable");

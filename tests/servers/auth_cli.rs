@@ -84,7 +84,6 @@ fn a_configuration_that_may_require_tls_never_leads_to_plaintext() {
     assert!(kvstore::client::Client::new((&config).into()).is_err());
 
     let get = format!("kvctl -e {} get a --config", cluster.server("s1").address());
-    cluster.sh(&format!("{get} absent.toml --user a:b")).expect_text(2, "password was not sent");
     fs::write(cluster.directory().join("bad.toml"), text + "typo = 1\n").unwrap();
     cluster.sh(&format!("{get} bad.toml")).expect_text(2, "typo");
 }

@@ -201,7 +201,7 @@ fn an_invalid_configuration_is_reported_when_endpoints_override_it() {
 #[test]
 fn hints_that_cannot_help_are_omitted() {
     let mut cluster = Cluster::new(KVCTL, 3);
-    for line in ["get a -e http://h:2379", "set a 1 -q -e http://h:2379"] {
+    for line in ["get a -e tcp://h:2379", "set a 1 -q -e tcp://h:2379"] {
         let run = cluster.sh(&format!("kvctl {line}")).expect_text(2, "is a URL");
         assert!(!run.stderr.contains("put --"), "{}", run.stderr);
     }

@@ -7,8 +7,8 @@ use std::path::{PathBuf, absolute};
 use kvstore::client::ServerCondition;
 use kvstore::config::{CONFIG_VARIABLE, Config, KeyPairPaths, Source, Transition};
 use kvstore::credentials::{
-    CA_VARIABLE, CERT_VARIABLE, KEY_VARIABLE, PASSWORD_VARIABLE, USER_VARIABLE,
-    check_config_before_login, config_with_tls,
+    CA_VARIABLE, CERT_VARIABLE, KEY_VARIABLE, PASSWORD_VARIABLE, PLAINTEXT_PASSWORD_VARIABLE,
+    USER_VARIABLE, config_for, config_with_tls,
 };
 use kvstore::{Client, ClientBuilder};
 use tokio::process::Command;
@@ -28,19 +28,15 @@ pub(crate) struct Credentials {
     template: Client,
     args: CredentialArgs,
     login: Option<(String, Password)>,
-    /// The configuration file, if it has a `[tls]` table.
+    /// The configuration file, if it decides about TLS.
     config_file: Option<PathBuf>,
 }
 
 impl Credentials {
     /// Reads the credentials for a command that does not otherwise read the configuration.
     pub(crate) fn discover(global: &Global) -> Result<Credentials, Failure> {
-        let (args, named) = (&global.credentials, global.config.as_deref());
-        let config = config_with_tls(named)?;
-        if args.login.is_some() && args.cacert.is_none() {
-            check_config_before_login(named)?;
-        }
-        Credentials::new(args, config.as_ref())
+        let config = config_for(global.config.as_deref(), &global.endpoints)?;
+        Credentials::for_endpoints(&global.credentials, config.as_ref(), &global.endpoints)
     }
 
     /// The same without the login, for a check whether the old cluster runs. A slow login would
@@ -69,8 +65,22 @@ impl Credentials {
         args: &CredentialArgs,
         config: Option<&Config>,
     ) -> Result<Credentials, Failure> {
-        let config = config.filter(|config| config.tls().is_some());
+        Credentials::for_endpoints(args, config, &[])
+    }
+
+    /// The schemes of `endpoints` apply to all clients of the command, whichever server they use.
+    fn for_endpoints(
+        args: &CredentialArgs,
+        config: Option<&Config>,
+        endpoints: &[String],
+    ) -> Result<Credentials, Failure> {
         let mut builder = config.into_iter().fold(Client::builder(), ClientBuilder::tls_of_config);
+        if !endpoints.is_empty() {
+            builder = builder.endpoints(endpoints.iter().cloned());
+        }
+        if args.plaintext_password {
+            builder = builder.plaintext_password();
+        }
         builder = args.cacert.iter().fold(builder, ClientBuilder::ca_file);
         match (&args.cert, &args.cert_key) {
             (Some(cert), Some(key)) => builder = builder.identity_files(cert, key),
@@ -116,6 +126,9 @@ impl Credentials {
                 command.env(variable, absolute(path)?);
             }
         }
+        if self.args.plaintext_password {
+            command.env(PLAINTEXT_PASSWORD_VARIABLE, "true");
+        }
         if let Some((user, Password(password))) = &self.login {
             command.env(USER_VARIABLE, user).env(PASSWORD_VARIABLE, password);
         }
@@ -129,7 +142,7 @@ pub(crate) fn check_access(
     address: &str,
     condition: Option<&ServerCondition>,
 ) -> Result<(), Failure> {
-    let Some(condition) = condition.filter(|it| it.is_access_failure()) else { return Ok(()) };
+    let Some(condition @ ServerCondition::Refused(_)) = condition else { return Ok(()) };
     let what = format!("cannot check whether {address} belongs to the old cluster: {condition}");
     Err(Failure::new(Exit::Refused, what)
         .detail("nothing was changed")

@@ -1,8 +1,8 @@
 //! Keeps web pages from using a visitor's browser to reach the server.
 //!
 //! A page on another site can send a request here, and the browser then names that site in
-//! `Origin`. A page can also point its own host name at a loopback address (DNS rebinding), and the
-//! browser then puts that name in `Host`.
+//! `Origin`. A page can also point its own host name at an address of this server (DNS rebinding),
+//! and the browser then puts that name in `Host`.
 
 use std::net::IpAddr;
 
@@ -11,7 +11,7 @@ use http::header::{
     ORIGIN, USER_AGENT, VARY,
 };
 use http::request::Parts;
-use http::{HeaderMap, HeaderValue, Method, StatusCode};
+use http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode};
 use kvstore::config::{HttpAddress, HttpConfig};
 
 /// How a request has arrived.
@@ -32,7 +32,7 @@ pub(crate) enum Channel {
 pub(crate) struct BrowserRules {
     /// `[http] allowed_hosts`.
     allowed: Vec<String>,
-    /// The hosts of this server's HTTP addresses, and `required_hosts`.
+    /// The hosts of the cluster's servers, and `required_hosts`.
     own: Vec<String>,
     /// The last line of a rejection.
     hint: &'static str,
@@ -53,24 +53,40 @@ impl BrowserRules {
         let own = address.all().map(|address| host_of(address).to_owned());
         let own = own.chain(settings.required_hosts.iter().cloned()).collect();
         let hint = "hint: to allow it, add the host to `allowed_hosts` in [http]; with etcd's \
-                    flags, add the origin, such as http://app.example, to --cors";
+                    flags, add the host to --host-whitelist, or an origin such as \
+                    http://app.example to --cors";
         BrowserRules { allowed: settings.allowed_hosts.clone(), own, hint }
+    }
+
+    /// Admits the hosts of these addresses.
+    pub(crate) fn add_hosts<'a>(&mut self, addresses: impl Iterator<Item = &'a str>) {
+        self.own.extend(addresses.map(|address| host_of(address).to_owned()));
+    }
+
+    /// Rejects a `Host` that a web page may have pointed at this server. It cannot do that with an
+    /// IP address.
+    pub(crate) fn check_host(&self, head: &Parts) -> Result<(), (StatusCode, String)> {
+        let is_known = |host: &&str| {
+            host.parse::<IpAddr>().is_ok()
+                || host.eq_ignore_ascii_case("localhost")
+                || is_listed(&self.own, host)
+                || is_listed(&self.allowed, host)
+                || is_listed(&self.allowed, "*")
+        };
+        let Some(host) = authority(head).map(host_of).filter(|it| !is_known(it)) else {
+            return Ok(());
+        };
+        let text = format!("the host {host:?} is not a name of this server\n{}\n", self.hint);
+        Err((StatusCode::MISDIRECTED_REQUEST, text))
     }
 
     /// Returns the status and text with which a request is rejected.
     pub(crate) fn check(&self, head: &Parts, channel: Channel) -> Result<(), (StatusCode, String)> {
-        let header = |name| head.headers.get(name).map(|value| value.to_str().unwrap_or("?"));
-        let authority = head.uri.authority().map(|it| it.as_str()).or_else(|| header(HOST));
-        let hint = self.hint;
-        if let Some(host) = authority.map(host_of)
-            && channel == Channel::Loopback
-            && !is_listed(&self.allowed, "*")
-            && !(is_local(host) || is_listed(&self.own, host) || is_listed(&self.allowed, host))
-        {
-            let text = format!("the host {host:?} is not a name of this server\n{hint}\n");
-            return Err((StatusCode::MISDIRECTED_REQUEST, text));
+        if channel == Channel::Loopback {
+            self.check_host(head)?;
         }
-        let Some(origin) = header(ORIGIN) else { return Ok(()) };
+        let (authority, hint) = (authority(head), self.hint);
+        let Some(origin) = header(head, &ORIGIN) else { return Ok(()) };
         let is_allowed = origin.split_once("://").is_some_and(|(scheme, site)| {
             // A page that was loaded in plaintext must not use the browser's client certificate.
             let is_downgrade = channel == Channel::Tls && !scheme.eq_ignore_ascii_case("https");
@@ -87,11 +103,7 @@ impl BrowserRules {
 
 /// Whether `required_hosts` excludes a request.
 pub(crate) fn has_excluded_host(settings: &HttpConfig, head: &Parts, channel: Channel) -> bool {
-    let is_allowed = || {
-        let header = || head.headers.get(HOST)?.to_str().ok();
-        let host = head.uri.authority().map(|it| it.as_str()).or_else(header).map_or("", host_of);
-        is_listed(&settings.required_hosts, host)
-    };
+    let is_allowed = || is_listed(&settings.required_hosts, authority(head).map_or("", host_of));
     !settings.required_hosts.is_empty()
         && matches!(channel, Channel::Loopback | Channel::Network)
         && !is_allowed()
@@ -126,6 +138,14 @@ pub(crate) fn may_be_from_page(head: &Parts) -> bool {
     head.headers.contains_key(ORIGIN) || head.method != Method::POST && is_browser
 }
 
+fn header<'a>(head: &'a Parts, name: &HeaderName) -> Option<&'a str> {
+    head.headers.get(name).map(|value| value.to_str().unwrap_or("?"))
+}
+
+fn authority(head: &Parts) -> Option<&str> {
+    head.uri.authority().map(|it| it.as_str()).or_else(|| header(head, &HOST))
+}
+
 /// Removes the port, and the brackets of an IPv6 address.
 fn host_of(authority: &str) -> &str {
     let (host, _) = match authority.strip_prefix('[') {
@@ -134,11 +154,6 @@ fn host_of(authority: &str) -> &str {
     }
     .unwrap_or((authority, ""));
     host
-}
-
-fn is_local(host: &str) -> bool {
-    let is_own = |address: IpAddr| address.is_loopback() || address.is_unspecified();
-    host.eq_ignore_ascii_case("localhost") || host.parse().is_ok_and(is_own)
 }
 
 fn is_listed(hosts: &[String], host: &str) -> bool {

@@ -52,7 +52,7 @@ mod ui;
 use std::rc::Rc;
 use std::sync::Arc;
 
-use kvstore::config::{HttpAddress, HttpConfig};
+use kvstore::config::{HttpAddress, HttpConfig, ServerConfig};
 use kvstore::frontend::{Handle, HttpConnection, HttpFrontEnd};
 
 use self::browser::BrowserRules;
@@ -99,6 +99,17 @@ impl FrontEnd {
         FrontEnd { shared: Arc::new(Shared::new(settings)), browser, takeover: "null".into() }
     }
 
+    /// Lets requests name the hosts of the cluster's servers, and that of this server's `addr`.
+    #[must_use]
+    pub fn with_servers(mut self, servers: &[ServerConfig], own: Option<&str>) -> FrontEnd {
+        for server in servers {
+            self.browser.add_hosts(server.http.iter().flat_map(HttpAddress::all));
+            self.browser.add_hosts(server.peer_urls.iter().map(|url| url.address.as_str()));
+        }
+        self.browser.add_hosts(servers.iter().map(|it| it.address.as_str()).chain(own));
+        self
+    }
+
     /// Sets the JSON that tells members with etcd's data how their cluster has continued.
     #[doc(hidden)]
     #[must_use]
@@ -114,11 +125,12 @@ impl HttpFrontEnd for FrontEnd {
         let routes = Rc::new(etcd::routes());
         self.shared.counts.register(routes.counts());
         let (takeover, stream_tasks) = (self.takeover.clone(), Rc::default());
-        let router = Router { worker, routes, browser, takeover, stream_tasks };
+        let router = Router { worker, routes, browser, takeover, stream_tasks, needs_auth: false };
         Box::new(move |connection| {
             let handle = router.worker.handle.for_client(connection.address);
             let worker = Rc::new(Worker { handle, ..Worker::clone(&router.worker) });
-            let router = Rc::new(Router { worker, ..router.clone() });
+            let needs_auth = connection.needs_auth;
+            let router = Rc::new(Router { worker, needs_auth, ..router.clone() });
             tokio::task::spawn_local(transport::serve(router, connection));
         })
     }

@@ -3,9 +3,10 @@
 use std::rc::Rc;
 
 use bytes::Bytes;
-use http::header::{ALLOW, CONNECTION, CONTENT_TYPE, LOCATION, X_CONTENT_TYPE_OPTIONS};
+use http::header::{ALLOW, AUTHORIZATION, CONTENT_TYPE, LOCATION, X_CONTENT_TYPE_OPTIONS};
 use http::request::Parts;
 use http::{HeaderName, HeaderValue, Method, Request, Response, StatusCode, Uri};
+use kvstore::frontend::LOCAL_CLIENTS_ONLY;
 use kvstore::server::TAKEOVER_PATH;
 use percent_encoding::percent_decode_str;
 
@@ -28,9 +29,33 @@ pub(crate) struct Router {
     /// The response at `TAKEOVER_PATH`.
     pub(crate) takeover: Bytes,
     pub(crate) stream_tasks: Rc<StreamTasks>,
+    /// Whether the client may reach data only while auth is enabled.
+    pub(crate) needs_auth: bool,
 }
 
 impl Router {
+    /// Whether the client gets only the paths that need no login.
+    pub(crate) fn awaits_auth(&self) -> bool {
+        self.needs_auth && !self.worker.handle.state().is_auth_enabled
+    }
+
+    /// Applies the rules for browsers. On a network, proxies and monitors use names of their own,
+    /// so the `Host` is checked only where a page could otherwise reach keys.
+    fn admit(&self, head: &Parts, channel: Channel) -> Result<(), (StatusCode, String)> {
+        // While auth is disabled, any credentials pass.
+        let has_login = || {
+            head.headers.contains_key(AUTHORIZATION) && self.worker.handle.state().is_auth_enabled
+        };
+        let path = head.uri.path();
+        if channel == Channel::Network
+            && (rest::serves(path) && !has_login()
+                || gateway::serves(path) && may_be_from_page(head))
+        {
+            self.browser.check_host(head)?;
+        }
+        self.browser.check(head, channel)
+    }
+
     pub(crate) async fn respond(
         &self,
         request: Request<RequestBody>,
@@ -43,16 +68,19 @@ impl Router {
                           port to `required_hosts` in [http] or to --host-whitelist\n";
             return text(StatusCode::MISDIRECTED_REQUEST, reason);
         }
+        if self.awaits_auth() && PublicPath::parse(head.uri.path()).is_none() {
+            return text(StatusCode::SERVICE_UNAVAILABLE, format!("{LOCAL_CLIENTS_ONLY}\n"));
+        }
         // REST and gRPC use the browser's client certificate, so they are closed to other origins.
         let origin = browser::cors_origin(settings, &head)
             .filter(|_| gateway::serves(head.uri.path()) || is_etcd_request(&head));
         // A browser adds the visitor's cookies to the WebSocket of any page.
         if origin.as_ref().is_some_and(|origin| origin == "*")
-            && self.browser.check(&head, channel).is_err()
+            && self.admit(&head, channel).is_err()
         {
             head.headers.remove(http::header::COOKIE);
         }
-        let admitted = if origin.is_some() { Ok(()) } else { self.browser.check(&head, channel) };
+        let admitted = if origin.is_some() { Ok(()) } else { self.admit(&head, channel) };
         let mut response = self.route(head, body, channel, admitted).await;
         origin.into_iter().for_each(|origin| browser::allow_origin(response.headers_mut(), origin));
         response
@@ -117,11 +145,7 @@ impl Router {
             "/members" | "/version" if head.method != Method::GET => allow_only("GET"),
             "/version" => json(health::version()),
             TAKEOVER_PATH if head.method == Method::GET => {
-                let body = ResponseBody::Whole(self.takeover.clone());
-                let mut response = gateway::json(StatusCode::OK, body);
-                // The source address was not checked, so no other request may follow.
-                response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
-                response
+                gateway::json(StatusCode::OK, ResponseBody::Whole(self.takeover.clone()))
             }
             "/members" => {
                 let call = Call::new(Rc::clone(&self.worker), Encoding::Json, None);

@@ -266,7 +266,7 @@ fn peers_dial_with_certificates_for_other_hosts_only_if_that_check_is_skipped() 
         ))
     };
     let refused = [&a, &b].map(|flags| start(flags, ""));
-    assert!(refused[0].story("tls-rejected").contains("does not name b"));
+    assert!(refused[0].story("tls-rejected").contains("its certificate does not name"));
     drop(refused);
     drop([&a, &b].map(|it| start(it, "--peer-skip-client-san-verification")).map(Member::ready));
 }

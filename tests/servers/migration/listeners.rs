@@ -291,7 +291,7 @@ fn the_member_list_at_the_peer_port_needs_the_settings_of_peers() {
     const ANY_TLS: &str = "anonymous user peer nameless elsewhere revoked";
     let mutual = format!("{CLIENT_FILES}\nclient_ca = 'clients-ca.crt'");
     let one_way = format!("{PEER_FILES}\nclient_auth = false");
-    let verified = format!("{PEER_FILES}\ncrl = 'crl.pem'");
+    let verified = format!("{PEER_FILES}\ncrl = 'crl.pem'\ncheck_source = true");
     let any_tls = format!("{ANY_TLS} no-alpn-anonymous no-alpn-user no-alpn-peer");
     for (client_keys, peer_keys, expected) in [
         (mutual.as_str(), "mode = 'off'", "plaintext"),

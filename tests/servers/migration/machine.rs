@@ -129,7 +129,8 @@ pub(super) fn gateway(flags: &str) -> Gateway {
     Gateway { address: address.unwrap().parse().unwrap() }
 }
 
-/// Like [`member`], with mutual TLS among the peers. Its certificate names only its host.
+/// Like [`member`], with mutual TLS among the peers. Its certificate names only its host, from
+/// which it also connects.
 pub(super) fn member_with_tls(machine: &Machine, ca: &Ca, name: &str) -> (String, String) {
     let (peer, flags) = member(name);
     let host = peer.split(':').next().unwrap();
@@ -139,7 +140,7 @@ pub(super) fn member_with_tls(machine: &Machine, ca: &Ca, name: &str) -> (String
     let [cert, key] = files;
     let tls =
         format!("--peer-cert-file={cert} --peer-key-file={key} --peer-trusted-ca-file=ca.crt");
-    (peer, format!("{flags} {tls}"))
+    (peer, format!("{flags} {tls} --feature-gates=SetMemberLocalAddr=true"))
 }
 
 /// The sorted names of the members that have started.

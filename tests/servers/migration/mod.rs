@@ -12,5 +12,6 @@ mod member_directory;
 mod member_update;
 mod members;
 mod names;
+mod peer_port;
 mod peer_urls;
 mod snapshot;

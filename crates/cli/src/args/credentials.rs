@@ -9,7 +9,8 @@ use std::str::FromStr;
 
 use clap::{Args, ValueHint};
 use kvstore::credentials::{
-    CA_VARIABLE, CERT_VARIABLE, KEY_VARIABLE, PASSWORD_VARIABLE, USER_VARIABLE,
+    CA_VARIABLE, CERT_VARIABLE, KEY_VARIABLE, PASSWORD_VARIABLE, PLAINTEXT_PASSWORD_VARIABLE,
+    USER_VARIABLE,
 };
 
 use super::command_line::CommandLine;
@@ -52,6 +53,10 @@ pub(crate) struct CredentialArgs {
 Password for --user, or `-` to read it from the first line of standard input \
 [default: KVCTL_PASSWORD]")]
     pub(crate) password: Option<Password>,
+
+    /// Allow passwords to cross the network without TLS, as an address with `http://` does
+    #[arg(long, global = true, env = PLAINTEXT_PASSWORD_VARIABLE, hide_env_values = true)]
+    pub(crate) plaintext_password: bool,
 }
 
 impl CredentialArgs {
@@ -64,6 +69,8 @@ impl CredentialArgs {
             cert_key: path(KEY_VARIABLE),
             login: variables::set(USER_VARIABLE).and_then(|it| it.to_str()?.parse().ok()),
             password: None,
+            plaintext_password: variables::set(PLAINTEXT_PASSWORD_VARIABLE)
+                .is_some_and(|value| value == "true"),
         }
     }
 
@@ -82,7 +89,9 @@ impl CredentialArgs {
             ("login", "--user", self.login.as_ref().map(|user| quoted(&user.name))),
         ];
         let typed = options.into_iter().filter(|(id, ..)| line.has_option(id));
-        typed.filter_map(|(_, option, value)| Some(format!("{option} {}", value?))).collect()
+        let typed = typed.filter_map(|(_, option, value)| Some(format!("{option} {}", value?)));
+        let flag = line.has_option("plaintext_password").then(|| "--plaintext-password".to_owned());
+        typed.chain(flag).collect()
     }
 }
 
@@ -153,7 +162,10 @@ pub(crate) fn may_contain_password(line: &str) -> bool {
     let is_about_users = words.iter().any(|word| matches!(*word, "user" | "users" | "auth"));
     has_operands
         || (is_about_users && line.contains(':'))
-        || words.iter().filter(|word| **word != "--no-password").any(is_option)
+        || words
+            .iter()
+            .filter(|it| !matches!(**it, "--no-password" | "--plaintext-password"))
+            .any(is_option)
 }
 
 pub(super) fn before_colon(word: OsString) -> OsString {

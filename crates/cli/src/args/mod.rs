@@ -112,7 +112,7 @@ pub(crate) struct ShellLine {
 #[derive(Args, Clone, Debug)]
 #[command(next_help_heading = "Global options")]
 pub(crate) struct Global {
-    /// Server addresses, comma-separated or repeated [default: from the configuration file]
+    /// Server addresses or URLs, comma-separated or repeated [default: from the configuration file]
     #[arg(
         short = 'e',
         long,
@@ -121,7 +121,7 @@ pub(crate) struct Global {
         hide_env_values = true,
         value_delimiter = ',',
         value_name = "HOST:PORT",
-        value_parser = values::listed_address
+        value_parser = values::endpoint
     )]
     pub(crate) endpoints: Vec<String>,
 

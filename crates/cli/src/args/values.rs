@@ -8,7 +8,7 @@ use std::path::PathBuf;
 use bytes::Bytes;
 use clap::builder::{OsStringValueParser, TypedValueParser};
 pub(crate) use kvstore::config::parse_ttl as ttl;
-use kvstore::config::{IO_THREADS_MAX, parse_address};
+use kvstore::config::{IO_THREADS_MAX, parse_address, parse_endpoint};
 pub(super) use kvstore::config::{parse_address as address, parse_duration as duration};
 
 /// Keys are bytes: whatever the shell hands over is taken as it is.
@@ -45,6 +45,12 @@ pub(super) fn value_source() -> impl TypedValueParser<Value = ValueSource> {
 pub(crate) fn io_threads(text: &str) -> Result<u64, String> {
     let threads = text.parse().ok().filter(|threads| *threads <= IO_THREADS_MAX);
     threads.ok_or_else(|| format!("expected a number from 0 to {IO_THREADS_MAX}"))
+}
+
+/// One of several addresses or URLs of servers. A URL keeps its scheme.
+pub(super) fn endpoint(text: &str) -> Result<String, String> {
+    let is_url = !text.trim().contains(char::is_whitespace) && parse_endpoint(text).is_ok();
+    listed_address(text).or_else(|error| is_url.then(|| text.trim().to_owned()).ok_or(error))
 }
 
 /// One of several addresses with commas between them.

@@ -215,7 +215,9 @@ fn http_launch(
     let has_default = config.source == Source::Default && is_local;
     let default = || HttpAddress::single(DEFAULT_HTTP_ADDRESS.to_owned(), None);
     let address = chosen.or_else(|| has_default.then(default))?;
-    let front_end = kvhttp::FrontEnd::new(config.http.clone(), &address).with_takeover(takeover);
+    let front_end = kvhttp::FrontEnd::new(config.http.clone(), &address)
+        .with_servers(&config.servers, args.addr.as_deref())
+        .with_takeover(takeover);
     Some(HttpLaunch { address, is_optional, front_end: Arc::new(front_end) })
 }
 

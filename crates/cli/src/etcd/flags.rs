@@ -140,7 +140,7 @@ pub(super) static HONORED: &[Group] = &[
     ),
     honored(
         &[("peer-skip-client-san-verification", Bool)],
-        "`[tls.peer] names = [\"*\"]`, if peers dial with `--peer-client-cert-file`",
+        "`[tls.peer] check_source = false`; with `--peer-client-cert-file`, also `names = [\"*\"]`",
     ),
     honored(&[("peer-auto-tls", Bool)], "`[tls.peer] mode = \"auto\"`"),
     honored(

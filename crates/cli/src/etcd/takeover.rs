@@ -121,7 +121,6 @@ fn options(settings: &Settings) -> Result<Options, Failure> {
         peers_have_tls: peers.has_tls,
         peer_addresses: peers.bound_addresses(),
         plaintext_peer_addresses: peers.plaintext,
-        checks_peer_source: !settings.is_set("peer-skip-client-san-verification"),
     })
 }
 

@@ -95,7 +95,8 @@ pub(super) fn write(
     write_protocol(settings, versions, document, warnings)?;
     document.table("[tls.peer]");
     PEERS.write_identity(settings, peers, document);
-    document.set("guards_clients", true);
+    // The peer port directs clients to the client URLs, whose settings they must be able to use.
+    document.set("guards_clients", false);
     document.set_from("listen-peer-urls", "transition", transition.map(Transition::name));
     if verifies_peers && listeners.has_both_schemes {
         document.set_from("listen-peer-urls", "plaintext_listen", listeners.plaintext.clone());
@@ -104,6 +105,11 @@ pub(super) fn write(
         write_peer_verification(settings, document)?;
     }
     Ok(true)
+}
+
+/// Whether an https listener for clients would admit a client without a certificate.
+pub(super) fn admits_anonymous_clients(settings: &Settings) -> bool {
+    !(settings.is_set(CLIENTS.cert) && CLIENTS.requires_certificates(settings))
 }
 
 /// A member with an http listener and a certificate accepts both schemes, so that a cluster can
@@ -241,6 +247,7 @@ fn write_peer_verification(settings: &Settings, document: &mut Document) -> Resu
     let verifies = PEERS.requires_certificates(settings);
     document.set("client_auth", verifies);
     if verifies {
+        document.set("check_source", !settings.is_set("peer-skip-client-san-verification"));
         write_path(settings, "peer-crl-file", "crl", document);
         write_list(settings, ALLOWED[0], "allowed_cns", document);
         write_list(settings, ALLOWED[1], "allowed_hosts", document);

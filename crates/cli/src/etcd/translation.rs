@@ -73,6 +73,7 @@ impl Translation {
         }
         document.set("prefer_listed_addr", true);
         document.set("exit_when_removed", true);
+        document.set("clients_at_addr", false);
         Tuning { settings: &settings, document: &mut document, warnings }.node();
         if let Some(directory) = settings.text("wal-dir") {
             document.table("[wal]");
@@ -87,8 +88,12 @@ impl Translation {
             data: Some(data.clone()),
             addr: Some(cluster.me.url.address.clone()),
             listen: peers.any_port,
-            // With `[tls]`, the mode of each side is the consent to plaintext.
-            insecure: !has_tls && settings.is_set("listen-peer-urls"),
+            // With `[tls]`, the mode of each side is the consent to plaintext. Without a CA for
+            // clients, etcd serves anyone at an https URL.
+            insecure: match clients.flag_with_tls() {
+                Some(_) => tls::admits_anonymous_clients(&settings),
+                None => !has_tls && settings.is_set("listen-peer-urls"),
+            },
             log_level: log::level(&settings)?,
             log_format: log::format(&settings)?,
             ..ServeArgs::default()

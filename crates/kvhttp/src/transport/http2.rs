@@ -133,7 +133,7 @@ pub(super) async fn serve_stream((in_flight, request, mut respond): NewStream) {
     let (body, backlog) = RequestBody::http2(&router.worker, body);
     let responder = Responder::new(respond);
     let mut served = pin!(async {
-        if grpc::is_grpc(&head) {
+        if grpc::is_grpc(&head) && !router.awaits_auth() {
             return grpc::serve(&router.worker, &router.routes, head, body, responder).await;
         }
         let has_body = head.method != Method::HEAD;

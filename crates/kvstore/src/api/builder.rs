@@ -2,13 +2,15 @@
 
 use super::client::Client;
 use super::credentials::{
-    CA_VARIABLE, CERT_VARIABLE, Dial, KEY_VARIABLE, check_config_before_login, config_with_tls,
+    CA_VARIABLE, CERT_VARIABLE, Dial, KEY_VARIABLE, PLAINTEXT_PASSWORD_VARIABLE, config_for,
     login_from_env, sources_of,
 };
 use super::error::Error;
 use super::holder::{FENCE_VARIABLE, parse_fences};
 use crate::client::{Endpoint, PemSource, Redirect, RetryLimit, Settings, TlsSources, Transport};
-use crate::config::{Config, ConfigError, Source, parse_address, parse_duration};
+use crate::config::{
+    Config, ConfigError, Scheme, Source, parse_duration, parse_endpoint, system_ca_file,
+};
 use crate::wire::auth::Secret;
 use std::ffi::OsString;
 use std::path::PathBuf;
@@ -39,6 +41,7 @@ impl Client {
     /// TLS is configured by `KVCTL_CACERT`, `KVCTL_CERT` and `KVCTL_CERT_KEY`, and otherwise by the
     /// `[tls]` table of the configuration file, which also applies with `KVCTL_ENDPOINTS`.
     /// `KVCTL_USER` (`NAME` or `NAME:PASSWORD`) and `KVCTL_PASSWORD` set the login.
+    /// `KVCTL_PLAINTEXT_PASSWORD=true` is [`ClientBuilder::plaintext_password`].
     ///
     /// The client is [fenced](Self::fenced) by every fence in `KVCTL_FENCE`, which `kvctl lock` and
     /// `kvctl elect` set for their command. To opt out, use [`ClientBuilder::no_fence`].
@@ -74,6 +77,8 @@ pub struct ClientBuilder {
     tls: TlsSources,
     /// The certificates of the configuration file, for those that `tls` does not set.
     configured_tls: Option<(TlsSources, Dial)>,
+    /// Whether the client uses plaintext, if it does, because a configuration file says so.
+    file_chooses_plaintext: bool,
     /// The value of `KVCTL_FENCE`. It is parsed in `build`, so that `no_fence` also ignores an
     /// invalid value, as `--no-fence` does.
     inherited_fences: OsString,
@@ -92,13 +97,11 @@ impl ClientBuilder {
             Some(listed) => {
                 let listed = listed.to_string_lossy();
                 let addresses = listed.split(',').filter(|text| !text.trim().is_empty());
-                let checked: Result<Vec<Endpoint>, Error> = addresses
-                    .map(|text| {
-                        Ok(Endpoint { id: None, address: address(ENDPOINTS_VARIABLE, text)? })
-                    })
-                    .collect();
-                let builder = ClientBuilder::default().endpoints(checked?);
-                config_with_tls(None)?.iter().fold(builder, ClientBuilder::tls_of_config)
+                let addresses = Vec::from_iter(addresses.map(|text| text.trim().to_owned()));
+                addresses.iter().try_for_each(|it| address(ENDPOINTS_VARIABLE, it).map(drop))?;
+                let config = config_for(None, &addresses)?;
+                let builder = ClientBuilder::default().endpoints(addresses);
+                config.iter().fold(builder, ClientBuilder::tls_of_config)
             }
             None => match Config::discover(None)? {
                 // The address is a guess then, and so is the cluster behind it.
@@ -122,10 +125,10 @@ impl ClientBuilder {
             _ => return Err(Error::usage(format!("set both {CERT_VARIABLE} and {KEY_VARIABLE}"))),
         }
         if let Some((user, password)) = login_from_env()? {
-            if builder.tls.ca.is_none() && variable(ENDPOINTS_VARIABLE).is_some() {
-                check_config_before_login(None)?;
-            }
             builder = builder.login(user, password);
+        }
+        if variable(PLAINTEXT_PASSWORD_VARIABLE).is_some_and(|value| value == "true") {
+            builder = builder.plaintext_password();
         }
         builder.inherited_fences = variable(FENCE_VARIABLE).unwrap_or_default();
         Ok(builder)
@@ -140,6 +143,10 @@ impl ClientBuilder {
     /// Sets the initial servers. Each item is a `host:port` address or a comma-separated list of
     /// them. One reachable server is enough, because the client discovers the others. The default
     /// is `127.0.0.1:10000`.
+    ///
+    /// An address can also be a URL. `http://` implies
+    /// [`plaintext_password`](Self::plaintext_password), and `https://` implies TLS, by default
+    /// with the CAs of the system. `unix://` and `unixs://` precede the path of a Unix socket.
     pub fn endpoints<E: Into<Endpoint>>(mut self, endpoints: impl IntoIterator<Item = E>) -> Self {
         let one_by_one = |Endpoint { id, address }: Endpoint| {
             let addresses = address.split(',').map(str::to_owned);
@@ -221,16 +228,24 @@ impl ClientBuilder {
     }
 
     /// Logs in as this user on every connection. The login takes precedence over a client
-    /// certificate, and is ignored while auth is disabled. Without TLS, the password is sent in
-    /// plaintext.
+    /// certificate, and is ignored while auth is disabled. Without TLS, the password is sent only
+    /// to servers on this machine, unless [`plaintext_password`](Self::plaintext_password) is set.
     pub fn login(mut self, user: impl Into<String>, password: impl Into<String>) -> Self {
         self.options.security.set_login(user.into(), Secret(password.into()));
+        self
+    }
+
+    /// Allows passwords to cross the network without TLS. That is the default for a client that has
+    /// its servers from a configuration file, because the file says whether they use TLS.
+    pub fn plaintext_password(mut self) -> Self {
+        self.options.security.allows_plaintext_password = true;
         self
     }
 
     /// Uses the `[tls]` table of a configuration for the certificates that are not set otherwise.
     #[doc(hidden)]
     pub fn tls_of_config(mut self, config: &Config) -> Self {
+        self.file_chooses_plaintext = config.source != Source::Default;
         self.configured_tls = sources_of(config);
         self
     }
@@ -249,25 +264,41 @@ impl ClientBuilder {
     /// certificate or key is invalid, or [`from_env`](Self::from_env) read an invalid
     /// `KVCTL_FENCE`.
     pub fn build(self) -> Result<Client, Error> {
-        let ClientBuilder { mut options, mut tls, configured_tls, inherited_fences } = self;
+        let ClientBuilder { mut options, mut tls, configured_tls, inherited_fences, .. } = self;
+        let mut schemes = Vec::new();
+        for endpoint in &mut options.endpoints {
+            let scheme;
+            (endpoint.address, scheme) = address("the address", &endpoint.address)?;
+            schemes.extend(scheme);
+        }
+        let [has_http, has_https] = [Scheme::Http, Scheme::Https].map(|it| schemes.contains(&it));
         if let Some((configured, dial)) = configured_tls
-            && (dial == Dial::Tls || !tls.is_empty())
+            && (dial == Dial::Tls || has_https || !tls.is_empty())
         {
             tls = tls.or(configured);
         }
-        options.security.load_tls(tls)?;
-        let fences = parse_fences(&inherited_fences).map_err(Error::usage)?;
-        for endpoint in &mut options.endpoints {
-            endpoint.address = address("the address", &endpoint.address)?;
+        let security = &mut options.security;
+        if has_https && !security.has_tls() {
+            tls.ca.get_or_insert_with(|| PemSource::file(system_ca_file()));
         }
+        security.load_tls(tls)?;
+        if has_http && security.has_tls() {
+            return Err(Error::usage(
+                "an address has http://, but the client has TLS settings; use https://, or remove \
+                 the certificates and the other https:// addresses",
+            ));
+        }
+        security.allows_plaintext_password |=
+            has_http || self.file_chooses_plaintext && !security.has_tls();
+        let fences = parse_fences(&inherited_fences).map_err(Error::usage)?;
         let client = Client { transport: Transport::new(options)?, fences: Vec::new() };
         Ok(fences.into_iter().fold(client, |client, fence| client.fenced(fence)))
     }
 }
 
 /// Checks an address; the error says where the text comes from.
-fn address(origin: &str, text: &str) -> Result<String, Error> {
-    parse_address(text)
+fn address(origin: &str, text: &str) -> Result<(String, Option<Scheme>), Error> {
+    parse_endpoint(text)
         .map_err(|why| Error::usage(format!("{origin} \"{text}\" is invalid: {why}")))
 }
 

@@ -19,6 +19,8 @@ pub const KEY_VARIABLE: &str = "KVCTL_CERT_KEY";
 pub const USER_VARIABLE: &str = "KVCTL_USER";
 /// The variable with the password.
 pub const PASSWORD_VARIABLE: &str = "KVCTL_PASSWORD";
+/// The variable that lets a password cross the network in plaintext, if it is `true`.
+pub const PLAINTEXT_PASSWORD_VARIABLE: &str = "KVCTL_PLAINTEXT_PASSWORD";
 
 /// How much of an invalid configuration file is searched for a `[tls]` table.
 const SEARCHED_BYTES_MAX: u64 = 1 << 20;
@@ -38,6 +40,15 @@ pub(super) enum Dial {
 /// Ignoring the file could mean connecting in plaintext: it is invalid and mentions `[tls]`, or it
 /// was named and exists but cannot be read.
 pub fn config_with_tls(named: Option<&Path>) -> Result<Option<Config>, Error> {
+    config_for(named, &[])
+}
+
+/// Like [`config_with_tls`], but also returns a configuration that lists all of `addresses`. It
+/// states that these servers use plaintext.
+///
+/// # Errors
+/// As for [`config_with_tls`].
+pub fn config_for(named: Option<&Path>, addresses: &[String]) -> Result<Option<Config>, Error> {
     let named = named_config(named);
     let path = named.as_deref().unwrap_or(Path::new(CONFIG_FILE));
     match fs::metadata(path) {
@@ -47,29 +58,15 @@ pub fn config_with_tls(named: Option<&Path>) -> Result<Option<Config>, Error> {
         _ => return Ok(None),
     }
     match Config::load(path) {
-        Ok(config) => Ok(config.tls().is_some().then_some(config)),
+        Ok(config) => {
+            let is_listed =
+                |address: &String| config.servers.iter().any(|it| it.address == *address);
+            let lists_all = !addresses.is_empty() && addresses.iter().all(is_listed);
+            Ok((config.tls().is_some() || lists_all).then_some(config))
+        }
         Err(error @ ConfigError::Unreadable { .. }) if named.is_some() => Err(error.into()),
         Err(error) if mentions_tls(path) => Err(error.into()),
         Err(_) => Ok(None),
-    }
-}
-
-/// Keeps a client that has its endpoints from elsewhere, and no CA, from sending a password in
-/// plaintext only because [`config_with_tls`] has ignored a file.
-///
-/// # Errors
-/// There is meant to be a configuration file, and it cannot be used.
-pub fn check_config_before_login(named: Option<&Path>) -> Result<(), Error> {
-    let default = || fs::symlink_metadata(CONFIG_FILE).ok().map(|_| CONFIG_FILE.into());
-    match named_config(named).or_else(default) {
-        Some(path) if !path.is_file() || Config::load(&path).is_err() => {
-            Err(Error::usage(format!(
-                "the password was not sent: {} is missing or unusable, and may configure TLS; \
-                 repair the file, or give the CA with --cacert or {CA_VARIABLE}",
-                path.display()
-            )))
-        }
-        _ => Ok(()),
     }
 }
 

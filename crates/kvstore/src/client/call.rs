@@ -75,6 +75,14 @@ pub(super) enum WriteBody<'a> {
 }
 
 impl CallKind<'_> {
+    /// Whether the request sets a password.
+    pub(super) fn has_password(&self) -> bool {
+        matches!(
+            self,
+            CallKind::Auth(AuthRequest::AddUser(_, Some(_)) | AuthRequest::SetPassword(..))
+        )
+    }
+
     /// Whether the call changes nothing, so that it can always be retried.
     pub(super) fn is_read(&self) -> bool {
         match self {

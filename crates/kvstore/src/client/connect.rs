@@ -1,24 +1,32 @@
-//! Opens a connection to a server: TCP, TLS if it is configured, the handshake and the login.
+//! Opens a connection to a server: TCP, TLS if it is configured, the handshake and the login. If
+//! the server's address does not serve this client, it uses the server's port for clients, or a
+//! [relay](crate::wire::relay).
 
-use super::connection::ANSWER_BYTES_MAX;
+use super::connection::{ANSWER_BYTES_MAX, Path};
 use super::error::TLS_FAILURE;
 use super::login::Account;
-use super::security::Security;
+use super::security::{PLAINTEXT_PASSWORD, Security};
 use super::socket::Socket;
+use crate::config::with_port;
 use crate::store::auth::AuthError;
 use crate::wire::auth::{AuthFailure, AuthResponse};
-use crate::wire::frame::{self, HANDSHAKE_FRAME_BYTES_MAX, Kind, Message};
+use crate::wire::frame::{self, Frame, HANDSHAKE_FRAME_BYTES_MAX, Kind, Message};
 use crate::wire::handshake::VersionRange;
+use crate::wire::relay::{Directions, RELAY_FRAME_BYTES_MAX, RELAY_HELLO, Relay};
 use crate::wire::response::ErrorReply;
 use crate::wire::{Answer, ClusterClaim, ErrorCode, Hello, Refused, RefusedReason, Role, Welcome};
 use bytes::BytesMut;
 use std::io;
+use std::pin::pin;
 use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 
 /// The first protocol version with a login.
 const LOGIN_VERSION: u16 = 5;
+
+/// How long a direct connection may take before a relay is tried in parallel.
+const RELAY_AFTER: Duration = Duration::from_millis(250);
 
 /// Why there is no connection to a server.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -38,6 +46,9 @@ pub(super) enum ConnectError {
     /// The server did not accept the user name or the password.
     #[error("{0}")]
     Login(AuthError),
+    /// The connection is not safe for the password.
+    #[error("{PLAINTEXT_PASSWORD}")]
+    PlaintextPassword,
     /// The server's version has no logins.
     #[error("does not support logins; upgrade the server, or connect without a user")]
     LoginUnsupported,
@@ -53,11 +64,23 @@ pub(super) enum ConnectError {
 }
 
 impl ConnectError {
+    /// Which error to report if the relay has failed too. A server that is down is reported as
+    /// such, and a server that refuses clients is not given up while a relay may yet succeed.
+    fn or_of_relay(self, relayed: ConnectError) -> ConnectError {
+        match (&self, &relayed) {
+            (ConnectError::OtherCluster, _) => self,
+            (_, ConnectError::Login(_)) => relayed,
+            _ if self.is_permanent() => relayed,
+            _ => self,
+        }
+    }
+
     /// Whether trying again cannot help until an operator changes something.
     pub(super) fn is_permanent(&self) -> bool {
         match self {
             ConnectError::Io(_) | ConnectError::TimedOut(_) => false,
             ConnectError::Login(_) | ConnectError::LoginUnsupported => true,
+            ConnectError::PlaintextPassword => true,
             ConnectError::Tls(_) | ConnectError::Wrong(_) | ConnectError::OtherCluster => true,
             ConnectError::Refused(refused) => matches!(
                 refused.reason,
@@ -82,6 +105,8 @@ pub(super) struct Expected {
     pub(super) cluster_id: Option<[u8; 16]>,
     pub(super) security: Security,
     pub(super) login_timeout: Duration,
+    /// The address of another server, which can relay the connection.
+    pub(super) relay: Option<String>,
 }
 
 /// A connection after the handshake, with what was read beyond it.
@@ -90,6 +115,7 @@ pub(super) struct Handshaken {
     pub(super) stream: Socket,
     pub(super) welcome: Welcome,
     pub(super) input: BytesMut,
+    pub(super) path: Path,
 }
 
 impl Handshaken {
@@ -99,23 +125,33 @@ impl Handshaken {
         self.stream.flush().await
     }
 
+    /// Sends a request that has a login, and reads the response.
+    async fn exchange(
+        &mut self,
+        message: &impl Message,
+        bytes_max: u32,
+    ) -> Result<Frame, ConnectError> {
+        let mut request = BytesMut::new();
+        frame::encode(&mut request, 1, message, bytes_max)
+            .map_err(|_| ConnectError::Login(AuthError::WrongPassword))?;
+        self.send(&request).await.map_err(|error| io_error(&error))?;
+        loop {
+            let decoded = frame::decode(&mut self.input, bytes_max);
+            if let Some(frame) = decoded.map_err(|error| not_ours(&error))? {
+                return Ok(frame);
+            }
+            if self.stream.read_buf(&mut self.input).await.map_err(|it| io_error(&it))? == 0 {
+                return Err(ConnectError::Io("connection closed during the login".to_owned()));
+            }
+        }
+    }
+
     /// Logs in. While auth is disabled, a server accepts any login and ignores it.
     async fn log_in(&mut self, account: &Account, limit: Duration) -> Result<(), ConnectError> {
         if self.welcome.version < LOGIN_VERSION {
             return Err(ConnectError::LoginUnsupported);
         }
-        let request =
-            account.encode(limit).map_err(|_| ConnectError::Login(AuthError::WrongPassword))?;
-        self.send(&request).await.map_err(|error| io_error(&error))?;
-        let frame = loop {
-            let decoded = frame::decode(&mut self.input, ANSWER_BYTES_MAX);
-            if let Some(frame) = decoded.map_err(|error| not_ours(&error))? {
-                break frame;
-            }
-            if self.stream.read_buf(&mut self.input).await.map_err(|it| io_error(&it))? == 0 {
-                return Err(ConnectError::Io("connection closed during the login".to_owned()));
-            }
-        };
+        let frame = self.exchange(&account.login(limit), ANSWER_BYTES_MAX).await?;
         let failure = match frame.kind {
             Kind::AUTH_RESPONSE => AuthResponse::decode_body(&frame.body).map(|_| None),
             Kind::AUTH_FAILURE => {
@@ -136,8 +172,25 @@ pub(super) async fn connect(
     expected: &Expected,
     connect_timeout: Duration,
 ) -> Result<Handshaken, ConnectError> {
-    let link = timeout(connect_timeout, shake_hands(address, expected)).await;
-    let mut link = link.map_err(|_| ConnectError::TimedOut(connect_timeout))??;
+    let mut direct = pin!(reach(address, expected, connect_timeout));
+    let mut link = match expected.relay.as_ref().zip(expected.node.as_ref()) {
+        None => direct.await?,
+        Some(route) => {
+            // A relayed connection is logged in already.
+            let mut relayed = Box::pin(connect_through(route, expected, connect_timeout));
+            let first = tokio::select! {
+                result = direct.as_mut() => result,
+                result = sleep_before(relayed.as_mut()) => match result {
+                    Ok(link) => return Ok(link),
+                    Err(other) => Ok(direct.await.map_err(|error| error.or_of_relay(other))?),
+                },
+            };
+            match first {
+                Ok(link) => link,
+                Err(error) => return relayed.await.map_err(|other| error.or_of_relay(other)),
+            }
+        }
+    };
     if let Some(account) = &expected.security.account {
         let limit = expected.login_timeout;
         let logged_in = timeout(limit, link.log_in(account, limit)).await;
@@ -146,14 +199,73 @@ pub(super) async fn connect(
     Ok(link)
 }
 
-async fn shake_hands(address: &str, expected: &Expected) -> Result<Handshaken, ConnectError> {
-    let opened = Socket::open(address, &expected.security).await;
-    let mut stream = opened.map_err(|error| io_error(&error))?;
+async fn sleep_before<T>(relayed: impl Future<Output = T>) -> T {
+    sleep(RELAY_AFTER).await;
+    relayed.await
+}
+
+/// Completes the handshake at `address`, or at the port for clients that the server names there.
+async fn reach(
+    address: &str,
+    expected: &Expected,
+    limit: Duration,
+) -> Result<Handshaken, ConnectError> {
+    let mut client_port = None;
+    let first = timeout(limit, shake_hands(address, expected, 0, &mut client_port)).await;
+    let (mut refused, port) = match (first, client_port) {
+        (Ok(Err(ConnectError::Refused(refused))), Some(port)) => (refused, port),
+        (first, _) => return first.unwrap_or(Err(ConnectError::TimedOut(limit))),
+    };
+    // The result is a refusal even if a firewall closes that port, because the server is running.
+    let address = with_port(address, port);
+    match timeout(limit / 2, Box::pin(shake_hands(&address, expected, 0, &mut None))).await {
+        Ok(Err(ConnectError::Io(_))) | Err(_) => {
+            refused.reason = RefusedReason::Other(0);
+            Err(ConnectError::Refused(refused))
+        }
+        Ok(result) => result,
+    }
+}
+
+/// Connects to the member `to` through the server at `relay`, which also checks the login.
+async fn connect_through(
+    (relay, to): (&String, &String),
+    expected: &Expected,
+    connect_timeout: Duration,
+) -> Result<Handshaken, ConnectError> {
+    let Security { account, allows_plaintext_password, .. } = &expected.security;
+    let login = account.as_ref().map(|account| account.login(expected.login_timeout));
+    let limit =
+        2 * connect_timeout + login.as_ref().map_or(Duration::ZERO, |_| expected.login_timeout);
+    let relayed = async {
+        let any_member = Expected { node: None, ..expected.clone() };
+        let mut link = shake_hands(relay, &any_member, RELAY_HELLO, &mut None).await?;
+        let frame = link.exchange(&Relay { to: to.clone(), login }, RELAY_FRAME_BYTES_MAX).await?;
+        if frame.kind == Kind::AUTH_FAILURE {
+            let failure = AuthFailure::decode_body(&frame.body).map_err(|it| not_ours(&it))?;
+            return Err(ConnectError::Login(failure.error));
+        }
+        // The members may use plaintext among themselves.
+        let path = Path { relays_at: None, may_carry_passwords: *allows_plaintext_password };
+        Ok(Handshaken { welcome: expected.read_welcome(&frame)?, path, ..link })
+    };
+    timeout(limit, relayed).await.unwrap_or(Err(ConnectError::TimedOut(limit)))
+}
+
+/// `flags` are those of the hello. A refusal may set `client_port`.
+async fn shake_hands(
+    address: &str,
+    expected: &Expected,
+    flags: u64,
+    client_port: &mut Option<u16>,
+) -> Result<Handshaken, ConnectError> {
+    let security = &expected.security;
+    let mut stream = Socket::open(address, security).await.map_err(|error| io_error(&error))?;
 
     let claim = expected.cluster.clone().map_or(ClusterClaim::Any, ClusterClaim::Name);
     let hello = Hello { versions: VersionRange::OURS, role: Role::Client(claim) };
     let mut out = BytesMut::new();
-    frame::encode(&mut out, 0, &hello, HANDSHAKE_FRAME_BYTES_MAX)
+    frame::encode(&mut out, flags, &hello, HANDSHAKE_FRAME_BYTES_MAX)
         .map_err(|error| ConnectError::Wrong(format!("cannot encode the handshake: {error}")))?;
     // If the server has already rejected this client, the write fails and the read has the cause.
     if stream.write_all(&out).await.is_ok() {
@@ -163,9 +275,9 @@ async fn shake_hands(address: &str, expected: &Expected) -> Result<Handshaken, C
     let mut input = BytesMut::new();
     let first = loop {
         if input.starts_with(b"HTTP") {
-            let text = "is an HTTP address; use the server's `addr` (port 10000 by default), or \
-                        its peer address if it has etcd's flags (port 2380); that one works only \
-                        after a takeover has finished";
+            let text = "is an HTTP address; use the server's `addr` (port 10000 by default). With \
+                        etcd's flags, a client URL works after a takeover has finished, and \
+                        needs --cacert if it is https; releases before 0.1.3 need the peer URL";
             return Err(ConnectError::Wrong(text.to_owned()));
         }
         // The header of a TLS alert.
@@ -182,16 +294,26 @@ async fn shake_hands(address: &str, expected: &Expected) -> Result<Handshaken, C
             Err(error) => return Err(io_error(&error)),
         }
     };
-    match Answer::decode(first.kind, &first.body).map_err(|error| not_ours(&error))? {
-        Answer::Refused(refused) => Err(ConnectError::Refused(refused)),
-        Answer::Welcome(welcome) => {
-            expected.check(&welcome)?;
-            Ok(Handshaken { stream, welcome, input })
-        }
+    let directions = Directions::from(first.request_id);
+    *client_port = directions.client_port;
+    let welcome = expected.read_welcome(&first)?;
+    let may_carry_passwords = security.allows_plaintext_password || stream.is_private(address);
+    if security.account.is_some() && !may_carry_passwords {
+        return Err(ConnectError::PlaintextPassword);
     }
+    let path =
+        Path { relays_at: directions.relays.then(|| address.to_owned()), may_carry_passwords };
+    Ok(Handshaken { stream, welcome, input, path })
 }
 
 impl Expected {
+    fn read_welcome(&self, frame: &Frame) -> Result<Welcome, ConnectError> {
+        match Answer::decode(frame.kind, &frame.body).map_err(|error| not_ours(&error))? {
+            Answer::Refused(refused) => Err(ConnectError::Refused(refused)),
+            Answer::Welcome(welcome) => self.check(&welcome).map(|()| welcome),
+        }
+    }
+
     fn check(&self, welcome: &Welcome) -> Result<(), ConnectError> {
         if self.cluster_id.zip(welcome.cluster_id).is_some_and(|(known, found)| known != found) {
             return Err(ConnectError::OtherCluster);

@@ -19,9 +19,18 @@ const UNSENT_BYTES_MAX: usize = 8 * 1024 * 1024;
 pub(super) struct Connection {
     /// What the server said of itself.
     pub(super) welcome: Welcome,
+    pub(super) path: Path,
     queue: Mutex<RequestQueue>,
     /// Callers that wait for `queue` to shrink.
     pub(super) space_freed: Notify,
+}
+
+/// How a connection leads to its server.
+#[derive(Clone, Debug)]
+pub(super) struct Path {
+    /// The address of the connection, if the server offers there to relay others.
+    pub(super) relays_at: Option<String>,
+    pub(super) may_carry_passwords: bool,
 }
 
 /// What the callers and the driver of a connection share.
@@ -85,8 +94,8 @@ impl RequestQueue {
 }
 
 impl Connection {
-    pub(super) fn new(welcome: Welcome) -> Connection {
-        Connection { welcome, queue: Mutex::default(), space_freed: Notify::new() }
+    pub(super) fn new(welcome: Welcome, path: Path) -> Connection {
+        Connection { welcome, path, queue: Mutex::default(), space_freed: Notify::new() }
     }
 
     pub(super) fn queue(&self) -> MutexGuard<'_, RequestQueue> {

@@ -1,13 +1,11 @@
 //! The login of a connection, and the errors with which a server denies a request.
 
-use super::connection::ANSWER_BYTES_MAX;
 use crate::store::auth::{AuthError, Privilege};
 use crate::store::codec::DecodeError;
 use crate::wire::auth::{AuthFailure, Login, Secret};
-use crate::wire::frame::{self, Frame, FrameError, Kind, Message};
+use crate::wire::frame::{Frame, Kind, Message};
 use crate::wire::response::ErrorReply;
 use crate::wire::{ErrorCode, Response};
-use bytes::BytesMut;
 use std::time::Duration;
 
 /// How long a login may take, given the timeout of calls. A login may wait for other password
@@ -24,12 +22,10 @@ pub(super) struct Account {
 }
 
 impl Account {
-    /// The frame that logs in.
-    pub(super) fn encode(&self, timeout: Duration) -> Result<BytesMut, FrameError> {
+    /// The request that logs in.
+    pub(super) fn login(&self, timeout: Duration) -> Login {
         let (user, password) = (self.user.clone(), self.password.clone());
-        let login = Login { timeout_ms: timeout.as_millis() as u32, user, password };
-        let mut out = BytesMut::new();
-        frame::encode(&mut out, 1, &login, ANSWER_BYTES_MAX).map(|()| out)
+        Login { timeout_ms: timeout.as_millis() as u32, user, password }
     }
 }
 

@@ -7,6 +7,7 @@ use super::connection::{NoAnswer, PendingAnswer, SendError, Sent};
 use super::error::ClientError;
 use super::login::decode_response;
 use super::options::Redirect;
+use super::security::PLAINTEXT_PASSWORD;
 use super::server_pool::{PooledConnection, ServerChoice, ServerIndex, Unreachable};
 use super::session::{OpenRequest, RequestId};
 use crate::store::auth::AuthError;
@@ -294,12 +295,8 @@ impl<'a> Call<'a> {
                 Err(_) => return CallResult::Unreachable,
             };
             asked = Some(pooled.index);
-            if self.is_unverified(&pooled) {
-                retry = self.skip_unverified(&pooled);
-                continue;
-            }
-            if !self.is_understood_by(&pooled) {
-                retry = self.skip_outdated(&pooled);
+            if let Some(next) = self.skip_unsuitable(&pooled) {
+                retry = next;
                 continue;
             }
             retry = match self.prepare(&pooled).await {
@@ -314,6 +311,25 @@ impl<'a> Call<'a> {
                 },
             };
         }
+    }
+
+    /// What to do instead, if the request must not be sent on this connection.
+    fn skip_unsuitable(&self, pooled: &PooledConnection) -> Option<Retry> {
+        if self.is_unverified(pooled) {
+            return Some(self.skip_unverified(pooled));
+        }
+        if !self.is_understood_by(pooled) {
+            return Some(self.skip_outdated(pooled));
+        }
+        if !self.kind.has_password() || pooled.connection.path.may_carry_passwords {
+            return None;
+        }
+        Some(match self.inner.pool.prefer_private_connection() {
+            true => Retry::SameServerAfterPause,
+            false => {
+                Retry::Stop(CallResult::Failed(ClientError::Invalid(PLAINTEXT_PASSWORD.into())))
+            }
+        })
     }
 
     /// The request as the first attempt sends it, if it can be sent at once and like any other.

@@ -8,6 +8,11 @@ use super::tls_sources::TlsSources;
 use crate::wire::auth::Secret;
 use std::sync::Arc;
 
+/// Why a password was not sent.
+pub(super) const PLAINTEXT_PASSWORD: &str = "the password was not sent, because it would cross the \
+    network in plaintext; give the CA with --cacert, or allow that with an http:// address or \
+    --plaintext-password";
+
 /// The TLS settings and the login of a client. Clones share the certificates that were loaded.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Security {
@@ -16,13 +21,23 @@ pub(crate) struct Security {
     pub(super) tls: Option<Arc<Connector>>,
     /// If it is set, every connection logs in before its first request.
     pub(super) account: Option<Arc<Account>>,
+    /// Whether a password may cross a network without TLS.
+    pub(crate) allows_plaintext_password: bool,
 }
 
 impl Security {
     /// Uses a fixed TLS configuration, for a server that acts as a client.
     #[cfg(feature = "server")]
     pub(crate) fn with_connector(config: Arc<rustls::ClientConfig>) -> Security {
-        Security { tls: Some(Arc::new(Connector::fixed(config))), account: None }
+        Security { tls: Some(Arc::new(Connector::fixed(config))), ..Security::default() }
+    }
+
+    /// Whether the connections use TLS.
+    pub(crate) fn has_tls(&self) -> bool {
+        #[cfg(feature = "tls")]
+        return self.tls.is_some();
+        #[cfg(not(feature = "tls"))]
+        false
     }
 
     /// Sets the login of all connections.

@@ -1,6 +1,7 @@
-//! The byte stream to a server: TCP, or TLS over TCP.
+//! The byte stream to a server: TCP or a Unix socket, with or without TLS.
 
 use super::security::Security;
+use crate::config::socket_path;
 use std::io;
 use std::pin::Pin;
 use std::task::{Context, Poll};
@@ -24,8 +25,7 @@ impl Socket {
     /// Connects, and completes the TLS handshake if `security` has certificates.
     #[cfg_attr(not(feature = "tls"), expect(unused_variables))]
     pub(super) async fn open(address: &str, security: &Security) -> io::Result<Socket> {
-        let stream = TcpStream::connect(address).await?;
-        stream.set_nodelay(true)?;
+        let stream = connect(address).await?;
         #[cfg(feature = "tls")]
         if let Some(connector) = &security.tls {
             let name = crate::tls::server_name(address)
@@ -40,6 +40,33 @@ impl Socket {
     pub(super) fn is_tls(&self) -> bool {
         !matches!(self, Socket::Plain(_))
     }
+
+    /// Whether the bytes are encrypted, or stay on this machine.
+    pub(super) fn is_private(&self, address: &str) -> bool {
+        let is_local = |stream: &TcpStream| {
+            let (local, remote) = (stream.local_addr().ok()?, stream.peer_addr().ok()?);
+            Some(remote.ip().to_canonical().is_loopback() || remote.ip() == local.ip())
+        };
+        match self {
+            Socket::Plain(stream) => {
+                socket_path(address).is_some() || is_local(stream) == Some(true)
+            }
+            #[cfg(feature = "tls")]
+            Socket::Tls(_) => true,
+        }
+    }
+}
+
+async fn connect(address: &str) -> io::Result<TcpStream> {
+    // A connection is only read, written and shut down, so one type serves both kinds of sockets.
+    #[cfg(unix)]
+    if let Some(path) = socket_path(address) {
+        let socket = tokio::net::UnixStream::connect(path).await?.into_std()?;
+        return TcpStream::from_std(std::os::fd::OwnedFd::from(socket).into());
+    }
+    let stream = TcpStream::connect(address).await?;
+    stream.set_nodelay(true)?;
+    Ok(stream)
 }
 
 impl AsyncRead for Socket {

@@ -8,6 +8,7 @@ use super::options::{Redirect, Settings, check_timeout};
 use super::security::Security;
 use super::server_pool::{ServerIndex, ServerPool};
 use super::session::{RequestId, Sessions};
+use crate::config::parse_endpoint;
 use crate::wire::Route;
 use std::sync::Arc;
 use std::time::Duration;
@@ -77,7 +78,10 @@ impl Inner {
     }
 
     pub(super) fn find(&self, endpoint: &Endpoint) -> Result<ServerIndex, ServerCondition> {
-        let found = self.pool.find_or_add(endpoint);
+        let mut endpoint = endpoint.clone();
+        // The pool has the address of a URL.
+        endpoint.address = parse_endpoint(&endpoint.address).map_or(endpoint.address, |it| it.0);
+        let found = self.pool.find_or_add(&endpoint);
         found.ok_or_else(|| ServerCondition::Failed("too many known servers".to_owned()))
     }
 

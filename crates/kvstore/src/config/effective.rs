@@ -104,6 +104,7 @@ impl Settings<'_> {
         let majority_after = node.bootstrap_majority_after.map(Time);
         self.add_optional("node.bootstrap_majority_after", majority_after);
         self.add("node.exit_when_removed", node.exit_when_removed);
+        self.add("node.clients_at_addr", node.clients_at_addr);
         self.add("node.io_threads", io_threads.map_or("automatic".into(), |it| it.to_string()));
         self.add("node.slow_request", Time(node.slow_request));
         self.add("node.slow_apply", Time(node.slow_apply));
@@ -180,6 +181,7 @@ impl Settings<'_> {
         self.add_path("tls.peer.client_key", dialing.map(|pair| &pair.key));
         self.add_allowed_names("tls.peer", &policy.allowed);
         self.add_list("tls.peer.plaintext_listen", &policy.plaintext_listen);
+        self.add("tls.peer.check_source", policy.check_source);
         self.add("tls.peer.guards_clients", policy.guards_clients);
         self.add_optional("tls.peer.transition", tls.peer_transition().map(|step| step.name()));
     }

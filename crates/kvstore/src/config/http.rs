@@ -4,6 +4,7 @@
 use std::fmt;
 use std::time::Duration;
 
+use super::address::UNIX_PREFIX;
 use super::url::Url;
 use super::{InvalidAddress, parse_address};
 use crate::store::nested::LARGE_ITEMS_MAX;
@@ -139,6 +140,19 @@ impl HttpUrl {
     /// Whether it has a TCP port other than 0.
     pub(crate) fn has_fixed_port(&self) -> bool {
         !self.is_unix && !self.address.ends_with(":0")
+    }
+}
+
+/// Reads the endpoint of a client: `HOST:PORT`, or a client URL. Returns the address, and the
+/// scheme if that says whether the network is used in plaintext.
+///
+/// # Errors
+/// The text is something else.
+pub fn parse_endpoint(text: &str) -> Result<(String, Option<Scheme>), InvalidAddress> {
+    let HttpUrl { scheme, address, is_unix } = HttpUrl::parse(text.trim())?;
+    match is_unix {
+        true => Ok((format!("{UNIX_PREFIX}{address}"), scheme.filter(|it| *it == Scheme::Https))),
+        false => Ok((parse_address(&address)?, scheme)),
     }
 }
 

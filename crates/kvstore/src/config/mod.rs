@@ -83,7 +83,7 @@ pub use effective::Setting;
 pub(crate) use encoding::decode_wide;
 pub use history::{Compaction, HistoryConfig};
 #[doc(hidden)]
-pub use http::{HttpAddress, HttpConfig, HttpUrl, Scheme, TracingConfig};
+pub use http::{HttpAddress, HttpConfig, HttpUrl, Scheme, TracingConfig, parse_endpoint};
 #[doc(hidden)]
 pub use node::NodeOptions;
 #[doc(hidden)]

@@ -17,6 +17,9 @@ pub struct NodeOptions {
     pub bootstrap_majority_after: Option<Duration>,
     /// Whether the server exits when it is removed, instead of only closing its HTTP address.
     pub exit_when_removed: bool,
+    /// Whether `addr` serves clients. If it does not, the HTTP addresses also serve the binary
+    /// protocol.
+    pub clients_at_addr: bool,
     /// Threads that serve client connections; `None` follows the number of cores.
     pub io_threads: Option<u64>,
     /// A request that takes this long is counted and logged as slow.
@@ -42,6 +45,7 @@ impl Default for NodeOptions {
             cluster_exists: false,
             bootstrap_majority_after: None,
             exit_when_removed: false,
+            clients_at_addr: true,
             io_threads: None,
             slow_request: Duration::from_millis(500),
             slow_apply: Duration::from_millis(100),

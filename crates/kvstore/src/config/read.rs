@@ -37,11 +37,12 @@ const ROOT_KEYS: [&str; 11] = [
 ];
 const SERVER_KEYS: [&str; 8] =
     ["id", "name", "addr", "peer_urls", "listen", "http", "http_listen", "metrics_listen"];
-const NODE_KEYS: [&str; 12] = [
+const NODE_KEYS: [&str; 13] = [
     "data",
     "cluster_exists",
     "bootstrap_majority_after",
     "exit_when_removed",
+    "clients_at_addr",
     "io_threads",
     "slow_request",
     "slow_apply",
@@ -207,6 +208,7 @@ fn node_options(node: &Table<'_>) -> Result<NodeOptions, ConfigError> {
         io_threads: node.number("io_threads", 0..=IO_THREADS_MAX)?,
         bootstrap_majority_after: node.duration("bootstrap_majority_after")?,
         exit_when_removed: node.flag("exit_when_removed")?.unwrap_or(false),
+        clients_at_addr: node.flag("clients_at_addr")?.unwrap_or(true),
         slow_request: node.duration("slow_request")?.unwrap_or(defaults.slow_request),
         slow_apply: node.duration("slow_apply")?.unwrap_or(defaults.slow_apply),
         prefer_listed_addr: node.flag("prefer_listed_addr")?.unwrap_or(false),

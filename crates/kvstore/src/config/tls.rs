@@ -161,6 +161,8 @@ pub struct PeerPolicy {
     pub names: Vec<String>,
     /// The names of which a peer's certificate must also have one.
     pub allowed: AllowedNames,
+    /// Whether a peer's certificate must name the address from which it connects.
+    pub check_source: bool,
     /// Whether the clients of `addr` need a certificate of the peer CA if there is no `client_ca`.
     pub guards_clients: bool,
     /// The step of a move from plaintext to TLS that concerns only peers.

@@ -18,6 +18,11 @@ use crate::service::Caller;
 /// The value of [`Activity::idle_since`] while a request is in flight.
 const BUSY: u64 = u64::MAX;
 
+/// Why a client that [needs auth](HttpConnection::needs_auth) is refused.
+pub const LOCAL_CLIENTS_ONLY: &str = "this server serves only clients on its own machine until \
+    auth is enabled; run `kvctl auth enable` there, set client_ca in [tls], or start it with \
+    --insecure";
+
 /// The front end of the HTTP address.
 pub trait HttpFrontEnd: Debug + Send + Sync {
     /// Called once on the thread of each worker. Returns the function that starts to serve a
@@ -33,6 +38,8 @@ pub struct HttpConnection {
     pub stream: DetachedHttpStream,
     /// The holder of the client certificate; anonymous without one.
     pub caller: Caller,
+    /// Whether the client may reach data only while auth is enabled.
+    pub needs_auth: bool,
     /// The client's address. A Unix socket has none.
     pub address: Option<SocketAddr>,
     /// Whether the listener is bound to a loopback address.

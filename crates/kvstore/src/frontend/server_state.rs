@@ -26,6 +26,8 @@ pub struct ServerState {
     pub has_had_leader: bool,
     /// The feature level, as far as this server has applied the log.
     pub level: FeatureLevel,
+    /// Whether auth is enabled, as far as this server has applied the log.
+    pub is_auth_enabled: bool,
     /// Whether this server has begun to shut down. It serves requests for a moment longer.
     pub is_stopping: bool,
     /// Whether the cluster has removed this server.
@@ -51,6 +53,7 @@ pub(crate) struct PublishedState {
     has_leader: AtomicBool,
     has_had_leader: AtomicBool,
     level: AtomicU16,
+    is_auth_enabled: AtomicBool,
     is_stopping: AtomicBool,
     is_removed: AtomicBool,
     is_quarantined: AtomicBool,
@@ -67,6 +70,7 @@ impl PublishedState {
             term: Term(self.term.load(Acquire)),
             has_leader: self.has_leader.load(Acquire),
             has_had_leader: self.has_had_leader.load(Acquire),
+            is_auth_enabled: self.is_auth_enabled.load(Acquire),
             is_stopping: self.is_stopping.load(Acquire),
             is_removed: self.is_removed.load(Acquire),
             is_quarantined: self.is_quarantined.load(Acquire),
@@ -102,6 +106,11 @@ impl PublishedState {
             self.level.store(level.0, Release);
             self.changed.notify_waiters();
         }
+    }
+
+    pub(crate) fn set_auth_enabled(&self, is_enabled: bool) {
+        self.is_auth_enabled.store(is_enabled, Release);
+        self.changed.notify_waiters();
     }
 
     pub(crate) fn set_removed(&self) {

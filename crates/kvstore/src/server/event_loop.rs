@@ -220,6 +220,7 @@ impl EventLoop {
         {
             self.auth = Arc::clone(auth);
             server.recorder.set_auth(Arc::clone(auth));
+            self.workers.state().set_auth_enabled(auth.is_enabled());
         }
         self.service.take_pinned_views().iter().for_each(|it| self.workers.before_compaction(it));
         if server.emit_node_events(events) {

@@ -44,6 +44,8 @@ pub(super) struct Settings {
     pub(super) listen: Vec<String>,
     /// The addresses on which it may listen.
     pub(super) exposure: Exposure,
+    /// Whether `--insecure` lets it serve clients of other machines that nothing authenticates.
+    pub(super) serves_anyone: bool,
     /// The URLs at which clients reach its HTTP addresses.
     pub(super) client_urls: Vec<String>,
     /// Where a server that only joins announces itself.
@@ -98,6 +100,7 @@ impl Settings {
             initial_cluster: cluster,
             initial_servers,
             exposure: if config.requires_tls() { Exposure::Insecure } else { launch.exposure },
+            serves_anyone: launch.exposure == Exposure::Insecure,
             client_urls: Vec::new(),
             join: launch.join.clone(),
             state: data.clone(),
@@ -281,12 +284,20 @@ fn warnings(launch: &Launch, odd_name: Option<String>) -> Vec<(&'static str, Str
         warnings.push(("unsafe-fsync", FSYNC_WARNING.to_owned()));
     }
     let weak = launch.config.tls.as_ref().map(insecure::weak_tls).unwrap_or_default();
+    // Without `client_ca`, the option has a warning of its own, for as long as auth is disabled.
+    let lacks_client_ca = launch.config.tls.as_ref().is_some_and(|tls| tls.client_ca.is_none());
     if launch.exposure == Exposure::Insecure && weak.is_empty() {
         let text = match launch.config.requires_tls() {
-            true => "--insecure has no effect, because this server requires TLS; remove it",
-            false => "--insecure: any client that can reach the port can read and write all data",
+            true if lacks_client_ca => None,
+            true => Some("--insecure has no effect, because this server requires TLS; remove it"),
+            false if !launch.config.node.clients_at_addr => {
+                Some("--insecure: any host that can reach the peer port can act as a member")
+            }
+            false => {
+                Some("--insecure: any client that can reach the port can read and write all data")
+            }
         };
-        warnings.push(("insecure", text.to_owned()));
+        warnings.extend(text.map(|text| ("insecure", text.to_owned())));
     }
     warnings.extend(weak.into_iter().map(|text| ("insecure", text)));
     warnings

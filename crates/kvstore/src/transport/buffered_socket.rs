@@ -197,11 +197,20 @@ impl BufferedSocket {
         &self,
         input: &mut BytesMut,
     ) -> io::Result<Result<Frame, FrameError>> {
+        self.next_frame(input, HANDSHAKE_FRAME_BYTES_MAX).await
+    }
+
+    /// The same for a frame with another limit.
+    pub(crate) async fn next_frame(
+        &self,
+        input: &mut BytesMut,
+        bytes_max: u32,
+    ) -> io::Result<Result<Frame, FrameError>> {
         loop {
-            match frame::decode(input, HANDSHAKE_FRAME_BYTES_MAX) {
+            match frame::decode(input, bytes_max) {
                 Err(error) => return Ok(Err(error)),
                 Ok(Some(frame)) => return Ok(Ok(frame)),
-                Ok(None) => input.reserve(HANDSHAKE_FRAME_BYTES_MAX as usize),
+                Ok(None) => input.reserve(bytes_max as usize),
             }
             if self.ready(Reading::Wanted).await? && self.try_read(input)? == Some(0) {
                 return Err(io::ErrorKind::UnexpectedEof.into());

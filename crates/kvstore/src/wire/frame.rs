@@ -53,6 +53,10 @@ impl Kind {
     pub const WELCOME: Kind = Kind(0x02);
     /// The connection is refused, with a reason; it is closed after this frame.
     pub const REFUSED: Kind = Kind(0x03);
+    /// A client requests that its connection be relayed to another member.
+    pub const RELAY: Kind = Kind(0x04);
+    /// A member describes the client whose connection it relays.
+    pub const RELAYED: Kind = Kind(0x47);
 
     /// Read one key.
     pub const GET: Kind = Kind(0x10);
@@ -156,7 +160,7 @@ impl Kind {
 pub struct Frame {
     /// What the body is.
     pub kind: Kind,
-    /// Which request it belongs to; 0 in a handshake.
+    /// Which request it belongs to. In a handshake, it has the flags of `relay.rs`.
     pub request_id: u64,
     /// The message itself.
     pub body: Bytes,

@@ -37,6 +37,8 @@ pub mod query;
 pub mod quota;
 #[doc(hidden)]
 pub mod read_txn;
+#[doc(hidden)]
+pub mod relay;
 #[cfg(feature = "service")]
 #[doc(hidden)]
 pub mod repair;

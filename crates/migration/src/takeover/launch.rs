@@ -30,8 +30,6 @@ pub struct Options {
     pub peer_addresses: Vec<String>,
     /// Those of them without TLS.
     pub plaintext_peer_addresses: Vec<String>,
-    /// Whether the certificate of a peer must name the address that it connects from.
-    pub checks_peer_source: bool,
 }
 
 /// Who the server of this member will be.

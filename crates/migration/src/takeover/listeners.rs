@@ -85,13 +85,11 @@ impl Ports {
             relays.spawn_local(accept_all(bind(&url.address).await?, serve));
         }
         for address in &self.options.peer_addresses {
-            let (voter, tls, checks_source) =
-                (Rc::clone(voter), Rc::clone(&self.tls), self.options.checks_peer_source);
+            let (voter, tls) = (Rc::clone(voter), Rc::clone(&self.tls));
             let tls =
                 Some(tls).filter(|_| !self.options.plaintext_peer_addresses.contains(address));
-            let serve = move |socket, source| {
-                serve_peer(socket, (source, checks_source), tls.clone(), Rc::clone(&voter))
-            };
+            let serve =
+                move |socket, source| serve_peer(socket, source, tls.clone(), Rc::clone(&voter));
             spawn_local(accept_all(bind(address).await?, serve));
         }
         for url in &self.metrics {
@@ -160,7 +158,7 @@ fn reply(status: StatusCode, body: impl Into<Bytes>) -> Reply {
 /// The other side must be one that etcd or the server would accept as a peer.
 async fn serve_peer(
     socket: TcpStream,
-    (source, checks_source): (SocketAddr, bool),
+    source: SocketAddr,
     tls: Option<Rc<StandaloneTls>>,
     voter: Rc<Voter>,
 ) -> io::Result<()> {
@@ -178,11 +176,10 @@ async fn serve_peer(
     let socket = timeout(READ_TIMEOUT, TlsAcceptor::from(config).accept(socket)).await??;
     let chain = socket.get_ref().1.peer_certificates().unwrap_or_default().to_vec();
     let members = Vec::from_iter(voter.record().members.iter().flat_map(|it| it.addresses()));
-    match !checks_source || tls.admits_peer(chain, source.ip(), &members).await {
-        true => serve_http(socket, &respond).await,
-        false => {
-            let text = format!("the peer certificate names neither a member nor {}", source.ip());
-            serve_http(socket, async |_| reply(StatusCode::UNAUTHORIZED, text.clone())).await
+    match tls.check_peer(chain, source, &members).await {
+        Ok(()) => serve_http(socket, &respond).await,
+        Err(why) => {
+            serve_http(socket, async |_| reply(StatusCode::UNAUTHORIZED, why.clone())).await
         }
     }
 }

@@ -16,6 +16,7 @@ const RESPONSE_BYTES_MAX: u64 = 4096;
 const ADVICE: &str = "back up etcd with `etcdctl snapshot save`, or replace it with kvctl first";
 
 async fn reports_version_of_etcd(address: &str) -> std::io::Result<bool> {
+    let address = address.trim_start_matches("http://");
     let (mut stream, mut response) = (TcpStream::connect(address).await?, Vec::new());
     stream.write_all(b"GET /version HTTP/1.0\r\n\r\n").await?;
     stream.take(RESPONSE_BYTES_MAX).read_to_end(&mut response).await?;

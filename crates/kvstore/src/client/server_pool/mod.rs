@@ -8,6 +8,7 @@
 mod addresses;
 mod logins;
 mod members;
+mod paths;
 
 pub(super) use members::refresh_members;
 
@@ -87,6 +88,8 @@ struct Server {
     keep_until: Option<Instant>,
     /// The connection of each runtime that has used the client; almost always there is one.
     connections: HashMap<RuntimeId, ConnectionState>,
+    /// Where it has last offered to relay connections to the others.
+    relays_at: Option<String>,
     /// How many attempts in a row have failed.
     failures: u32,
 }
@@ -199,6 +202,7 @@ impl ServerPool {
             cluster_id: state.cluster_id,
             security: self.security.clone(),
             login_timeout: self.login_timeout,
+            relay: state.relay_to(index),
         };
         Some((endpoint, expected))
     }
@@ -343,6 +347,7 @@ impl ServerPool {
                 state.identify(index, Endpoint { id: Some(link.welcome.node.clone()), address });
                 if let Some(server) = state.servers.get_mut(&index) {
                     server.failures = 0;
+                    server.relays_at.clone_from(&link.path.relays_at);
                     *server.connection_in(runtime) =
                         ConnectionState::Live(connection_task::start(link));
                 }
@@ -535,7 +540,8 @@ impl ConnectionState {
 
 impl Server {
     fn new(addresses: Addresses) -> Server {
-        Server { addresses, keep_until: None, connections: HashMap::new(), failures: 0 }
+        let connections = HashMap::new();
+        Server { addresses, keep_until: None, connections, relays_at: None, failures: 0 }
     }
 
     fn endpoint(&self) -> &Endpoint {

@@ -28,7 +28,7 @@ const TLS_KEYS: [&str; 18] = [
     "http",
     "client",
 ];
-const PEER_KEYS: [&str; 14] = [
+const PEER_KEYS: [&str; 15] = [
     "mode",
     "cert",
     "key",
@@ -40,6 +40,7 @@ const PEER_KEYS: [&str; 14] = [
     "client_key",
     "allowed_cns",
     "allowed_hosts",
+    "check_source",
     "guards_clients",
     "plaintext_listen",
     "transition",
@@ -107,7 +108,8 @@ fn peer_policy(peer: &Table<'_>, client_mode: TlsMode) -> Result<PeerPolicy, Con
     }
     let client_auth = peer.flag("client_auth")?.unwrap_or(mode == TlsMode::On);
     if !client_auth {
-        reject_unused(peer, &ALLOWED_KEYS, "with client_auth = false")?;
+        let unused = [&ALLOWED_KEYS[..], &["check_source"]].concat();
+        reject_unused(peer, &unused, "with client_auth = false")?;
     }
     let transition = transition(peer)?;
     if transition.is_none() {
@@ -119,6 +121,7 @@ fn peer_policy(peer: &Table<'_>, client_mode: TlsMode) -> Result<PeerPolicy, Con
         client_identity: key_pair(peer, ["client_cert", "client_key"])?,
         names: names(peer)?,
         allowed: allowed_names(peer)?,
+        check_source: peer.flag("check_source")?.unwrap_or(false),
         guards_clients: peer.flag("guards_clients")?.unwrap_or(client_mode != TlsMode::On),
         transition,
         plaintext_listen: super::servers::addresses(peer, "plaintext_listen")?,

@@ -25,3 +25,4 @@ mod watch;
 
 pub(crate) use reader::NewClient;
 pub(super) use state::Native;
+pub(crate) use state::wait_for;

@@ -38,6 +38,8 @@ pub(crate) struct NewClient<Socket> {
     pub(crate) level: FeatureLevel,
     /// The holder of its verified certificate, if it has presented one.
     pub(crate) caller: Caller,
+    /// Whether it may be served only while auth is enabled.
+    pub(crate) needs_auth: bool,
     pub(crate) address: SocketAddr,
     pub(crate) permit: Permit,
 }
@@ -47,21 +49,30 @@ impl<Socket> NewClient<Socket> {
         self,
         convert: impl FnOnce(Socket) -> io::Result<Other>,
     ) -> io::Result<NewClient<Other>> {
-        let NewClient { socket, input, level, caller, address, permit } = self;
-        Ok(NewClient { socket: convert(socket)?, input, level, caller, address, permit })
+        let NewClient { socket, input, level, caller, needs_auth, address, permit } = self;
+        Ok(NewClient {
+            socket: convert(socket)?,
+            input,
+            level,
+            caller,
+            needs_auth,
+            address,
+            permit,
+        })
     }
 }
 
 impl Native {
     /// Serves a client until it disconnects or violates the protocol.
     pub(in crate::frontend) fn serve(self: &Rc<Self>, client: NewClient<BufferedSocket>) {
-        let NewClient { socket, input, level, caller, address, permit } = client;
+        let NewClient { socket, input, level, caller, needs_auth, address, permit } = client;
         let sender = Sender { handle: self.handle.for_client(Some(address)), caller };
         let (native, client) = (Rc::clone(self), ClientConnection::new(socket, level, sender));
         let key = self.clients.add(&client);
         spawn_local(async move {
+            let is_admitted = || !needs_auth || native.handle.state().is_auth_enabled;
             // Whatever the error, the client is gone and cannot be told.
-            let _ = native.read_requests(&client, input).await;
+            let _ = native.read_requests(&client, input, is_admitted).await;
             client.socket.close();
             native.clients.remove(key);
             drop(permit);
@@ -72,9 +83,10 @@ impl Native {
         &self,
         client: &Rc<ClientConnection>,
         mut input: BytesMut,
+        is_admitted: impl Fn() -> bool,
     ) -> io::Result<()> {
         let (socket, mut next_expiry) = (&client.socket, Instant::now());
-        while !socket.is_closed() {
+        while !socket.is_closed() && (input.is_empty() || is_admitted()) {
             if client.has_deferred() {
                 self.serve_deferred(client, &mut next_expiry).await?;
                 continue;

@@ -30,7 +30,7 @@ use crate::wire::{PROTOCOL_VERSION_AUTH, PROTOCOL_VERSION_LARGE};
 const RESPOND_BEFORE_MS_MAX: u32 = 200;
 
 /// The time that a request has if its client waits for `timeout_ms`.
-pub(super) fn wait_for(timeout_ms: u32) -> Duration {
+pub(crate) fn wait_for(timeout_ms: u32) -> Duration {
     let wait_ms = timeout_ms - (timeout_ms / 4).min(RESPOND_BEFORE_MS_MAX);
     Duration::from_millis(u64::from(wait_ms).min(TIMEOUT_MAX.as_secs() * 1000))
 }

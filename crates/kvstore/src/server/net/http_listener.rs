@@ -4,18 +4,21 @@ use std::io::{self, Write};
 use std::net::SocketAddr;
 use std::rc::Rc;
 
+use bytes::BytesMut;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::{JoinSet, yield_now};
 use tokio::time::{sleep, timeout};
 
+use super::access::{self, Link};
 use super::bind::Bound;
 use super::connection_limits::{ConnectionKind, ConnectionLimits};
 use super::endpoint::{Accepts, Endpoint, advertised_url, endpoints, with_port};
-use super::listener::{ACCEPT_PAUSE, ACCEPTS_PER_TURN};
+use super::listener::{ACCEPT_PAUSE, ACCEPTS_PER_TURN, Reception};
 use super::plaintext_http;
 use super::stream_listener::StreamListener;
 use crate::config::is_loopback;
 use crate::frontend::{ConnectionSlot, DetachedHttpStream, HttpConnection, Layer, WorkerPool};
+use crate::peer_identity::read_hello;
 use crate::server::error::ServeError;
 use crate::server::events::{Record, process};
 use crate::server::options::{Exposure, HttpLaunch};
@@ -26,6 +29,8 @@ use crate::server::tls::{
 };
 use crate::server::warnings::insecure;
 use crate::service::Caller;
+use crate::wire::Role;
+use crate::wire::frame::{self, HANDSHAKE_FRAME_BYTES_MAX};
 
 /// The HTTP addresses of a server that does not listen yet.
 pub(crate) struct BoundHttp {
@@ -90,22 +95,29 @@ impl BoundHttp {
         Ok(Some(BoundHttp { endpoints: bound, launch }))
     }
 
+    /// The TCP addresses on which the server is going to listen.
+    pub(super) fn listeners(&self) -> impl Iterator<Item = (SocketAddr, Accepts)> {
+        self.endpoints.iter().flat_map(|it| it.listens_on.iter().map(|at| (*at, it.accepts)))
+    }
+
     /// Starts to accept connections, and returns the record that announces it.
-    pub(in crate::server) fn accept(
+    pub(super) fn accept(
         self,
         server: &Server,
         tasks: &mut JoinSet<()>,
-        workers: &Rc<WorkerPool>,
-        limits: &Rc<ConnectionLimits>,
+        reception: &Rc<Reception>,
     ) -> Result<Record, ServeError> {
-        let mut all = Vec::new();
-        for BoundEndpoint { listeners, listens_on, accepts } in self.endpoints {
-            all.extend(listens_on);
+        let all = Vec::from_iter(self.listeners().map(|(address, _)| address));
+        let binary = Some(reception).filter(|_| !server.settings.config.node.clients_at_addr);
+        let port = binary.map_or(Port::Http, |_| Port::Clients);
+        for BoundEndpoint { listeners, accepts, .. } in self.endpoints {
             for listener in listeners.listen()? {
-                let is_loopback = listener.is_loopback();
-                let acceptor =
-                    Acceptor { is_loopback, ..Acceptor::new(server, workers, Port::Http, accepts) };
-                tasks.spawn_local(Rc::new(acceptor).run(listener, Rc::clone(limits)));
+                let acceptor = Acceptor {
+                    is_loopback: listener.is_loopback(),
+                    binary: binary.cloned(),
+                    ..Acceptor::new(server, &reception.workers, port, accepts)
+                };
+                tasks.spawn_local(Rc::new(acceptor).run(listener, Rc::clone(&reception.limits)));
             }
         }
         Ok(process::http_listening(&server.settings.client_urls.join(","), &all))
@@ -149,8 +161,19 @@ pub(super) struct Acceptor {
     is_loopback: bool,
     /// `None` if the listener accepts only plaintext.
     tls: Option<Rc<ServerTls>>,
+    /// Takes the clients of the binary protocol, if the listener serves them.
+    binary: Option<Rc<Reception>>,
+    settings: Rc<Settings>,
     rejections: Rejections,
     workers: Rc<WorkerPool>,
+}
+
+/// A connection after any TLS handshake.
+struct Opened {
+    socket: TcpStream,
+    layer: Layer,
+    caller: Caller,
+    is_binary: bool,
 }
 
 impl Acceptor {
@@ -163,7 +186,8 @@ impl Acceptor {
         let tls = server.tls.clone().filter(|_| accepts != Accepts::Plaintext);
         assert!(tls.is_some() || accepts == Accepts::Plaintext, "an https listener has [tls]");
         let (rejections, workers) = (server.rejections.clone(), Rc::clone(workers));
-        Acceptor { port, accepts, is_loopback: false, tls, rejections, workers }
+        let (binary, settings) = (None, Rc::clone(&server.settings));
+        Acceptor { port, accepts, is_loopback: false, tls, binary, settings, rejections, workers }
     }
 
     pub(super) async fn run(
@@ -183,22 +207,15 @@ impl Acceptor {
             };
             let Some((socket, remote)) = accepted else { continue };
             limits.make_room_for_client().await;
-            match (limits.admit_http(), self.tls.clone()) {
-                (Some(slot), None) => {
-                    let rejections = self.rejections.clone();
-                    let on_tls = move || rejections.report_unexpected_tls(Port::Http, remote);
-                    // The report would advise to configure TLS.
-                    let layer = match self.port == Port::Metrics {
-                        true => Layer::Plaintext(None),
-                        false => Layer::Plaintext(Some(Box::new(on_tls))),
-                    };
-                    self.serve((socket, layer, Caller::Anonymous), slot);
+            match limits.admit_http() {
+                Some(slot) if self.tls.is_none() && self.binary.is_none() => {
+                    self.serve(self.plaintext(socket, remote), remote, slot);
                 }
-                (Some(slot), Some(tls)) => {
+                Some(slot) => {
                     while handshakes.try_join_next().is_some() {}
-                    handshakes.spawn_local(Rc::clone(&self).secure(tls, socket, remote, slot));
+                    handshakes.spawn_local(Rc::clone(&self).open(socket, remote, slot));
                 }
-                (None, _) => {
+                None => {
                     let _ = self.refuse(socket, &limits);
                     // The search for an idle connection has looked at all of them.
                     yield_now().await;
@@ -208,39 +225,43 @@ impl Acceptor {
     }
 
     /// A connection counts as idle during its handshake, so it is closed if its slot is needed.
-    async fn secure(
-        self: Rc<Self>,
-        tls: Rc<ServerTls>,
-        socket: TcpStream,
-        remote: SocketAddr,
-        slot: ConnectionSlot,
-    ) {
+    async fn open(self: Rc<Self>, socket: TcpStream, remote: SocketAddr, slot: ConnectionSlot) {
         let opened = tokio::select! {
             biased;
             () = slot.evicted() => None,
-            opened = self.shake_hands(&tls, socket, remote) => opened,
+            opened = self.shake_hands(socket, remote) => opened,
         };
         if let Some(opened) = opened {
-            self.serve(opened, slot);
+            self.serve(opened, remote, slot);
         }
     }
 
-    async fn shake_hands(
+    async fn shake_hands(&self, socket: TcpStream, remote: SocketAddr) -> Option<Opened> {
+        if let Some(tls) = &self.tls {
+            if timeout(HANDSHAKE_TIMEOUT, starts_with_tls(&socket)).await.ok()?.ok()? {
+                return self.secure(tls, socket, remote).await;
+            }
+            if self.accepts == Accepts::Tls {
+                self.rejections.report_plaintext(self.port, remote);
+                plaintext_http::refuse(socket).await;
+                return None;
+            }
+        }
+        let is_binary = self.binary.is_some() && starts_with_client_hello(&socket).await.ok()?;
+        Some(Opened { is_binary, ..self.plaintext(socket, remote) })
+    }
+
+    async fn secure(
         &self,
         tls: &ServerTls,
         socket: TcpStream,
         remote: SocketAddr,
-    ) -> Option<(TcpStream, Layer, Caller)> {
-        if !timeout(HANDSHAKE_TIMEOUT, starts_with_tls(&socket)).await.ok()?.ok()? {
-            if self.accepts == Accepts::Both {
-                return Some((socket, Layer::Plaintext(None), Caller::Anonymous));
-            }
-            self.rejections.report_plaintext(self.port, remote);
-            plaintext_http::refuse(socket).await;
-            return None;
-        }
+    ) -> Option<Opened> {
         match tls.accept(&socket, self.port, remote).await {
-            Ok(tls) => Some((socket, Layer::Tls(tls.session, tls.input), tls.caller)),
+            Ok(tls) => {
+                let layer = Layer::Tls(tls.session, tls.input);
+                Some(Opened { socket, layer, caller: tls.caller, is_binary: tls.is_binary })
+            }
             Err(reason) => {
                 self.rejections.report(self.port, remote, reason);
                 close_gently(socket).await;
@@ -249,21 +270,38 @@ impl Acceptor {
         }
     }
 
-    fn serve(&self, (socket, layer, caller): (TcpStream, Layer, Caller), slot: ConnectionSlot) {
-        if let Ok(socket) = socket.into_std() {
-            let address = socket.peer_addr().ok();
-            let (stream, is_loopback) = (DetachedHttpStream { socket, layer }, self.is_loopback);
-            let is_metrics_only = self.port == Port::Metrics;
-            self.workers.serve_http(HttpConnection {
-                stream,
-                caller,
-                address,
-                is_loopback,
-                is_metrics_only,
-                peer_port_input: None,
-                slot,
-            });
+    fn plaintext(&self, socket: TcpStream, remote: SocketAddr) -> Opened {
+        let rejections = self.rejections.clone();
+        let on_tls = move || rejections.report_unexpected_tls(Port::Http, remote);
+        // The report would advise to configure TLS.
+        let layer = match self.port == Port::Metrics {
+            true => Layer::Plaintext(None),
+            false => Layer::Plaintext(Some(Box::new(on_tls))),
+        };
+        Opened { socket, layer, caller: Caller::Anonymous, is_binary: false }
+    }
+
+    fn serve(&self, opened: Opened, remote: SocketAddr, slot: ConnectionSlot) {
+        let Opened { socket, layer, caller, is_binary } = opened;
+        if let Some(reception) = self.binary.as_ref().filter(|_| is_binary) {
+            drop(slot);
+            return reception.serve_client((socket, layer), (remote, caller));
         }
+        let Ok(socket) = socket.into_std() else { return };
+        let needs_auth = matches!(&layer, Layer::Tls(session, _) if {
+            let ends = (socket.local_addr().ok(), remote);
+            access::needs_auth(&self.settings, Link::of(Some(session.chain())), ends)
+        });
+        self.workers.serve_http(HttpConnection {
+            address: socket.peer_addr().ok(),
+            stream: DetachedHttpStream { socket, layer },
+            caller,
+            needs_auth,
+            is_loopback: self.is_loopback,
+            is_metrics_only: self.port == Port::Metrics,
+            peer_port_input: None,
+            slot,
+        });
     }
 
     /// Closes a connection above the limit. Only a plaintext HTTP/1 client can be told why.
@@ -275,4 +313,18 @@ impl Acceptor {
         let response = plaintext_http::http1_response("503 Service Unavailable", &text);
         socket.into_std()?.write_all(response.as_bytes())
     }
+}
+
+/// Waits for the first bytes of a connection. The start of an HTTP request, read as the length of a
+/// frame, is far above the limit. A peer gets the response of an HTTP server, which it explains.
+async fn starts_with_client_hello(socket: &TcpStream) -> io::Result<bool> {
+    let mut first = BytesMut::zeroed(HANDSHAKE_FRAME_BYTES_MAX as usize);
+    let count = socket.peek(&mut first).await?;
+    first.truncate(count);
+    Ok(match frame::decode(&mut first, HANDSHAKE_FRAME_BYTES_MAX) {
+        Ok(Some(hello)) => !matches!(read_hello(&hello), Ok((_, Role::Peer(_)))),
+        // The hello has arrived in parts.
+        Ok(None) => first.get(1) == Some(&0),
+        Err(_) => false,
+    })
 }

@@ -11,23 +11,24 @@ use tokio::net::TcpStream;
 use tokio::task::{JoinSet, spawn_local, yield_now};
 use tokio::time::{sleep, timeout};
 
+use super::access::{self, Link};
 use super::connection_limits::{ConnectionKind, ConnectionLimits, PendingHandshake};
-use super::peer_http;
+use super::endpoint::Accepts;
 use super::stream_listener::{StreamListener, UNIX_REMOTE, probe_when_idle};
-use crate::frontend::{NewClient, Permit, WorkerPool};
+use super::{peer_http, relay};
+use crate::frontend::{Layer, NewClient, Permit, WorkerPool};
 use crate::peer_identity::{PeerSession, read_hello};
 use crate::server::peer::{self, PeerCredential};
 use crate::server::platform;
 use crate::server::state::{Server, SharedServer};
 use crate::server::tls::{Port, Purpose, close_gently, starts_with_tls};
 use crate::service::Caller;
-use crate::store::FeatureLevel;
 use crate::tls::is_tls_record;
 use crate::transport::buffered_socket::BufferedSocket;
 use crate::wire::frame::{self, Frame, FrameError, HANDSHAKE_FRAME_BYTES_MAX};
-use crate::wire::handshake::{
-    ClusterClaim, Refused, RefusedReason, Role, Welcome, level_of_version,
-};
+use crate::wire::handshake::{ClusterClaim, Refused, RefusedReason, Role, level_of_version};
+use crate::wire::relay::{Directions, RELAY_HELLO, Relayed};
+use crate::wire::{Message, PROTOCOL_VERSION_MAX};
 
 /// How long a connection may take to say what it is.
 const HELLO_TIMEOUT: Duration = Duration::from_secs(2);
@@ -45,6 +46,15 @@ pub(super) struct NativeListener {
     pub(super) accepts_plaintext_peers: bool,
 }
 
+/// What the listeners of the binary protocol share.
+pub(super) struct Reception {
+    pub(super) server: SharedServer,
+    pub(super) workers: Rc<WorkerPool>,
+    pub(super) limits: Rc<ConnectionLimits>,
+    /// The TCP listeners that serve clients instead of `addr`.
+    pub(super) client_listeners: Vec<(SocketAddr, Accepts)>,
+}
+
 /// A connection that a [`NativeListener`] has accepted.
 struct Incoming {
     socket: TcpStream,
@@ -53,27 +63,19 @@ struct Incoming {
 }
 
 /// Accepts connections on every listener, for as long as the tasks are kept.
-pub(super) fn accept_all(
-    server: &SharedServer,
-    workers: &Rc<WorkerPool>,
-    listeners: Vec<NativeListener>,
-    limits: &Rc<ConnectionLimits>,
-) -> JoinSet<()> {
+pub(super) fn accept_all(reception: &Rc<Reception>, listeners: Vec<NativeListener>) -> JoinSet<()> {
     let mut tasks = JoinSet::new();
     for listener in listeners {
-        let (server, workers) = (Rc::clone(server), Rc::clone(workers));
-        tasks.spawn_local(accept(server, workers, listener, Rc::clone(limits)));
+        tasks.spawn_local(accept(Rc::clone(reception), listener));
     }
     tasks
 }
 
 async fn accept(
-    server: SharedServer,
-    workers: Rc<WorkerPool>,
+    reception: Rc<Reception>,
     NativeListener { socket: listener, accepts_plaintext_peers }: NativeListener,
-    limits: Rc<ConnectionLimits>,
 ) {
-    let has_tls = server.borrow().tls.is_some();
+    let has_tls = reception.server.borrow().tls.is_some();
     for count in 1_u64.. {
         if has_tls && count.is_multiple_of(ACCEPTS_PER_TURN) {
             yield_now().await;
@@ -85,14 +87,8 @@ async fn accept(
         };
         let Some((socket, remote)) = accepted else { continue };
         let incoming = Incoming { socket, remote, accepts_plaintext_peers };
-        let pending = limits.add_pending(remote.ip());
-        let (server, workers) = (Rc::clone(&server), Rc::clone(&workers));
-        let limits = Rc::clone(&limits);
-        spawn_local(async move {
-            // A connection that ends badly concerns its other end alone.
-            let _ = shake_hands(&server, &workers, incoming, &limits, &pending).await;
-            limits.handshake_done(&pending);
-        });
+        let server = Rc::clone(&reception.server);
+        reception.spawn(remote, async move { open(&server, incoming).await });
     }
 }
 
@@ -128,25 +124,54 @@ enum Credential {
     UnverifiedPeer,
     /// It has used TLS as an HTTP client, which gives no access to the binary protocol.
     PeerHttp,
+    /// It has the certificate of a peer, and is refused for this reason.
+    Rejected(String),
 }
 
 /// A connection that has sent its first frame, or bytes that are no frame.
 struct Opened {
     socket: BufferedSocket,
+    port: Port,
+    /// The address that the other side has dialed. A Unix socket has none.
+    dialed: Option<SocketAddr>,
+    remote: SocketAddr,
     credential: Credential,
     first: Result<Frame, FrameError>,
     /// What was read after the first frame.
     input: BytesMut,
 }
 
+impl Opened {
+    async fn read(
+        (socket, layer): (TcpStream, Layer),
+        (port, remote): (Port, SocketAddr),
+        credential: Credential,
+    ) -> io::Result<Opened> {
+        if remote != UNIX_REMOTE {
+            notice_vanished(&socket)?;
+        }
+        let dialed = socket.local_addr().ok();
+        let (socket, mut input) = match layer {
+            Layer::Plaintext(_) => (BufferedSocket::new(socket), BytesMut::new()),
+            Layer::Tls(session, input) => (BufferedSocket::with_tls(socket, Some(session)), input),
+        };
+        let first = timeout(HELLO_TIMEOUT, socket.first_frame(&mut input)).await??;
+        Ok(Opened { socket, port, dialed, remote, credential, first, input })
+    }
+
+    fn link(&self) -> Link {
+        Link::of(self.socket.tls_chain().as_deref())
+    }
+
+    fn begins_relay(&self) -> bool {
+        self.first.as_ref().is_ok_and(|hello| hello.request_id == RELAY_HELLO)
+    }
+}
+
 /// Completes the TLS handshake, if the connection begins with one, and reads the first frame.
 async fn open(server: &SharedServer, incoming: Incoming) -> io::Result<Opened> {
     let Incoming { socket, remote, accepts_plaintext_peers } = incoming;
-    if remote != UNIX_REMOTE {
-        notice_vanished(&socket)?;
-    }
-    let tls = server.borrow().tls.clone();
-    let (mut session, mut input) = (None, BytesMut::new());
+    let (tls, mut layer) = (server.borrow().tls.clone(), Layer::Plaintext(None));
     let credential = match tls {
         Some(tls) if timeout(HELLO_TIMEOUT, starts_with_tls(&socket)).await?? => {
             let established = match tls.accept(&socket, Port::Native, remote).await {
@@ -157,9 +182,15 @@ async fn open(server: &SharedServer, incoming: Incoming) -> io::Result<Opened> {
                     return Err(io::ErrorKind::PermissionDenied.into());
                 }
             };
-            (session, input) = (Some(established.session), established.input);
+            layer = Layer::Tls(established.session, established.input);
             match established.peer {
-                Some(peer) => Credential::Peer(PeerCredential::new(peer, remote)),
+                Some(peer) => {
+                    let members = peer_http::server_addresses(&server.borrow().local);
+                    match tls.check_source(peer.hosts(), remote, &members).await {
+                        Ok(()) => Credential::Peer(PeerCredential::new(peer, remote)),
+                        Err(reason) => Credential::Rejected(reason),
+                    }
+                }
                 None if established.purpose == Purpose::PeerHttp => Credential::PeerHttp,
                 None if established.purpose != Purpose::Peer => {
                     Credential::Client(established.caller)
@@ -174,80 +205,133 @@ async fn open(server: &SharedServer, incoming: Incoming) -> io::Result<Opened> {
         },
         None => Credential::Plaintext { for_clients: true, for_peers: true },
     };
-    let socket = BufferedSocket::with_tls(socket, session);
-    let first = timeout(HELLO_TIMEOUT, socket.first_frame(&mut input)).await??;
-    Ok(Opened { socket, credential, first, input })
+    Opened::read((socket, layer), (Port::Native, remote), credential).await
 }
 
-/// Reads the first frame, answers it, and serves the client or peer that sent it.
-async fn shake_hands(
-    server: &SharedServer,
-    workers: &WorkerPool,
-    incoming: Incoming,
-    limits: &ConnectionLimits,
-    pending: &Rc<PendingHandshake>,
-) -> io::Result<()> {
-    let remote = incoming.remote;
-    let opening = async {
-        let opened = open(server, incoming).await?;
-        let is_http = opened.first.is_err()
-            && !matches!(opened.credential, Credential::Plaintext { for_peers: false, .. })
-            && peer_http::admits(server, &opened.socket, &opened.input, remote).await;
-        io::Result::Ok((opened, is_http))
-    };
-    let (opened, is_http) = tokio::select! {
-        opened = opening => opened?,
-        () = pending.evicted.notified() => return Ok(()),
-    };
-    if is_http {
-        return peer_http::serve(workers, limits, opened.socket, opened.input).await;
+impl Reception {
+    /// Serves a client of the binary protocol that has connected to an HTTP address.
+    pub(super) fn serve_client(
+        self: &Rc<Self>,
+        stream: (TcpStream, Layer),
+        (remote, caller): (SocketAddr, Caller),
+    ) {
+        let credential = Credential::Client(caller);
+        self.spawn(remote, Opened::read(stream, (Port::Clients, remote), credential));
     }
-    let accepted = match identify(server, &opened, remote) {
-        Ok((version, accepted)) => {
-            limits.handshake_done(pending);
-            admit(server, limits, &accepted).await.map(|permit| (version, accepted, permit))
+
+    fn spawn(
+        self: &Rc<Self>,
+        remote: SocketAddr,
+        opening: impl Future<Output = io::Result<Opened>> + 'static,
+    ) {
+        let (reception, pending) = (Rc::clone(self), self.limits.add_pending(remote.ip()));
+        spawn_local(async move {
+            // A connection that ends badly concerns its other end alone.
+            let _ = reception.shake_hands(opening, &pending).await;
+            reception.limits.handshake_done(&pending);
+        });
+    }
+
+    /// Reads the first frame, responds to it, and serves the client or peer that sent it.
+    async fn shake_hands(
+        &self,
+        opening: impl Future<Output = io::Result<Opened>>,
+        pending: &Rc<PendingHandshake>,
+    ) -> io::Result<()> {
+        let Reception { server, workers, limits, .. } = self;
+        let opening = async {
+            let opened = opening.await?;
+            let is_http = opened.first.is_err()
+                && opened.port == Port::Native
+                && !matches!(opened.credential, Credential::Plaintext { for_peers: false, .. })
+                && peer_http::admits(server, &opened.socket, &opened.input, opened.remote).await;
+            io::Result::Ok((opened, is_http))
+        };
+        let (opened, is_http) = tokio::select! {
+            opened = opening => opened?,
+            () = pending.evicted.notified() => return Ok(()),
+        };
+        if is_http {
+            return peer_http::serve(workers, limits, opened.socket, opened.input).await;
         }
-        Err(refused) => Err(refused),
-    };
-    let Opened { socket, credential, input, .. } = opened;
-    let (version, accepted, permit) = match accepted {
-        Ok(accepted) => accepted,
-        Err(refused) => {
-            let _ = socket.append(|out| frame::encode(out, 0, &refused, HANDSHAKE_FRAME_BYTES_MAX));
-            let socket = socket.into_socket();
-            // A ClientHello is longer than what has been read.
-            if is_tls_record(&input) {
-                tokio::select! {
-                    () = close_gently(socket) => {}
-                    () = pending.evicted.notified() => {}
+        let refused = match identify(server, &opened) {
+            Ok((version, accepted)) => {
+                limits.handshake_done(pending);
+                match admit(server, limits, &accepted).await {
+                    Ok(permit) => return self.serve(opened, (version, accepted), permit).await,
+                    Err(refused) => refused,
                 }
             }
-            return Ok(());
+            Err(refused) => refused,
+        };
+        let mut directions = Directions::default();
+        if opened.port == Port::Native && refused.reason == RefusedReason::Identity {
+            let port = |dialed| access::client_port(&self.client_listeners, dialed, opened.link());
+            directions.client_port = opened.dialed.and_then(port);
         }
-    };
-    let welcome = welcome(&server.borrow(), &accepted, version);
-    socket
-        .append(|out| frame::encode(out, 0, &welcome, HANDSHAKE_FRAME_BYTES_MAX))
-        .map_err(io::Error::other)?;
-    socket.flush();
-    let (caller, certificate) = match credential {
-        Credential::Plaintext { .. } | Credential::UnverifiedPeer | Credential::PeerHttp => {
-            (Caller::Anonymous, None)
+        respond(&opened.socket, directions, &refused)?;
+        let socket = opened.socket.into_socket();
+        // A ClientHello is longer than what has been read.
+        if is_tls_record(&opened.input) {
+            tokio::select! {
+                () = close_gently(socket) => {}
+                () = pending.evicted.notified() => {}
+            }
         }
-        Credential::Client(caller) => (caller, None),
-        Credential::Peer(certificate) => (Caller::Server, Some(certificate)),
-    };
-    match accepted {
-        Accepted::Client(level) => {
-            workers.serve(NewClient { socket, input, level, permit, caller, address: remote })
-        }
-        Accepted::Peer(session) => {
-            peer::inbound::serve(server, socket, session, certificate, input).await
-        }
-        Accepted::Snapshots(session) => {
-            peer::snapshots::serve(server, socket, session, certificate, input).await
-        }
+        Ok(())
     }
+
+    /// Welcomes a client or a peer, and serves it.
+    async fn serve(
+        &self,
+        opened: Opened,
+        (version, accepted): (u16, Accepted),
+        permit: Permit,
+    ) -> io::Result<()> {
+        let (server, begins_relay) = (&self.server, opened.begins_relay());
+        let Opened { socket, credential, remote: address, mut input, .. } = opened;
+        welcome(&server.borrow(), &socket, &accepted, version)?;
+        let (caller, certificate) = match credential {
+            Credential::Client(caller) => (caller, None),
+            Credential::Peer(certificate) => (Caller::Server, Some(certificate)),
+            _ => (Caller::Anonymous, None),
+        };
+        let client = match accepted {
+            Accepted::Client { needs_auth } if begins_relay => {
+                let (client, handle) =
+                    (Relayed { version, caller, address, needs_auth }, self.workers.handle());
+                return Box::pin(relay::serve(server, &handle, (socket, input), client)).await;
+            }
+            Accepted::Client { needs_auth } => Relayed { version, caller, address, needs_auth },
+            Accepted::Relay(session) => {
+                let mut client: Relayed = relay::read(&socket, &mut input).await?;
+                if !peer::relay::is_trusted(server, &session, certificate.as_ref()).await {
+                    return Ok(());
+                }
+                client.version = client.version.min(PROTOCOL_VERSION_MAX);
+                let welcome = server.borrow().local.identity().welcome(client.version);
+                respond(&socket, Directions::default(), &welcome)?;
+                client
+            }
+            Accepted::Peer(session) => {
+                return peer::inbound::serve(server, socket, session, certificate, input).await;
+            }
+            Accepted::Snapshots(session) => {
+                return peer::snapshots::serve(server, socket, session, certificate, input).await;
+            }
+        };
+        let Relayed { version, caller, address, needs_auth } = client;
+        let level = level_of_version(version);
+        self.workers.serve(NewClient { socket, input, level, permit, caller, needs_auth, address })
+    }
+}
+
+fn respond(socket: &BufferedSocket, directions: Directions, with: &impl Message) -> io::Result<()> {
+    let encode =
+        |out: &mut _| frame::encode(out, directions.into(), with, HANDSHAKE_FRAME_BYTES_MAX);
+    socket.append(encode).map_err(io::Error::other)?;
+    socket.flush();
+    Ok(())
 }
 
 /// A permit for a connection of that kind, unless there are too many.
@@ -257,7 +341,7 @@ async fn admit(
     accepted: &Accepted,
 ) -> Result<Permit, Refused> {
     let kind = match accepted {
-        Accepted::Client(_) => {
+        Accepted::Client { .. } | Accepted::Relay(_) => {
             limits.make_room_for_client().await;
             ConnectionKind::Client
         }
@@ -274,26 +358,29 @@ async fn admit(
 
 /// What a connection was accepted as.
 enum Accepted {
-    /// A client, with the feature level that its protocol version has.
-    Client(FeatureLevel),
+    /// A client, which may be served always or only while auth is enabled.
+    Client { needs_auth: bool },
     /// Another server.
     Peer(PeerSession),
     /// The same, on a connection that carries nothing but snapshots.
     Snapshots(PeerSession),
+    /// The same, on a connection that carries the bytes of one of its clients.
+    Relay(PeerSession),
 }
 
 /// Reads the hello, and checks that the credential of the connection allows its role.
-fn authorize(
-    server: &mut Server,
-    opened: &Opened,
-    remote: SocketAddr,
-) -> Result<(u16, Role), Refused> {
-    if let Credential::Plaintext { for_clients: false, for_peers: false } = opened.credential {
+fn authorize(server: &mut Server, opened: &Opened) -> Result<(u16, Role), Refused> {
+    let Opened { port, remote, .. } = *opened;
+    // At a peer URL, plaintext is read only to direct a client to a client URL.
+    let is_stray = opened.first.is_err() && !server.settings.config.node.clients_at_addr;
+    if let Credential::Plaintext { for_clients, for_peers: false } = opened.credential
+        && (!for_clients || is_stray)
+    {
         return Err(refuse_plaintext(server, remote));
     }
     let frame = opened.first.as_ref().map_err(|error| {
         if server.tls.is_none() && is_tls_record(&opened.input) {
-            server.rejections.report_unexpected_tls(Port::Native, remote);
+            server.rejections.report_unexpected_tls(port, remote);
         }
         let text =
             format!("this is a kvctl server, and the connection sent no kvctl handshake: {error}");
@@ -319,6 +406,7 @@ fn authorize(
             certificate,
             role,
         ),
+        (Credential::Rejected(reason), _) => Err(reason.clone()),
         (Credential::PeerHttp, _) => {
             Err("the connection has the TLS settings of HTTP; offer the ALPN protocol \"kvctl\""
                 .to_owned())
@@ -328,7 +416,7 @@ fn authorize(
         }
     };
     authorized.map(|()| (version, role)).map_err(|reason| {
-        server.rejections.report(Port::Native, remote, reason.as_str());
+        server.rejections.report(port, remote, reason.as_str());
         Refused::new(RefusedReason::Identity, reason)
     })
 }
@@ -345,13 +433,23 @@ fn refuse_plaintext(server: &Server, remote: SocketAddr) -> Refused {
     Refused::new(RefusedReason::Identity, text)
 }
 
-fn identify(
-    server: &SharedServer,
-    opened: &Opened,
-    remote: SocketAddr,
-) -> Result<(u16, Accepted), Refused> {
+/// Applies the rules of `access.rs` to a client. Returns whether it needs auth.
+fn check_access(server: &Server, opened: &Opened) -> Result<bool, Refused> {
+    let Opened { port, dialed, remote, .. } = *opened;
+    let is_member = matches!(opened.credential, Credential::Peer(_));
+    if port == Port::Native && !server.settings.config.node.clients_at_addr && !is_member {
+        return Err(access::refuse_at_peer_url());
+    }
+    let needs_auth = access::needs_auth(&server.settings, opened.link(), (dialed, remote));
+    if needs_auth && !access::is_auth_enabled(&server.local) {
+        return Err(access::refuse_unauthenticated());
+    }
+    Ok(needs_auth)
+}
+
+fn identify(server: &SharedServer, opened: &Opened) -> Result<(u16, Accepted), Refused> {
     let mut server = server.borrow_mut();
-    let (version, role) = authorize(&mut server, opened, remote)?;
+    let (version, role) = authorize(&mut server, opened)?;
     if server.is_stopping {
         let text = "this server is shutting down";
         return Err(Refused::new(RefusedReason::ShuttingDown, text));
@@ -359,8 +457,12 @@ fn identify(
     let level = level_of_version(version);
     let accepted = match role {
         Role::Client(claim) => {
+            let needs_auth = check_access(&server, opened)?;
             check_claim(&claim, &server.local.cluster, server.local.cluster_id())?;
-            Accepted::Client(level)
+            Accepted::Client { needs_auth }
+        }
+        Role::Peer(hello) if opened.begins_relay() => {
+            Accepted::Relay(server.check_hello(&hello, level)?)
         }
         Role::Peer(hello) => Accepted::Peer(server.check_hello(&hello, level)?),
         Role::Snapshots(hello) => {
@@ -372,14 +474,22 @@ fn identify(
     Ok((version, accepted))
 }
 
-fn welcome(server: &Server, accepted: &Accepted, version: u16) -> Welcome {
+fn welcome(
+    server: &Server,
+    socket: &BufferedSocket,
+    accepted: &Accepted,
+    version: u16,
+) -> io::Result<()> {
     let local = server.local.identity();
-    match accepted {
-        Accepted::Client(_) => local.welcome(version),
-        Accepted::Peer(_) | Accepted::Snapshots(_) => {
-            server.peers.known.welcome_to_peer(&local, version)
+    let to_peer = || server.peers.known.welcome_to_peer(&local, version);
+    let (welcome, relays) = match accepted {
+        Accepted::Client { .. } => {
+            (local.welcome(version), access::clients_need_relays(&server.local))
         }
-    }
+        Accepted::Peer(_) | Accepted::Snapshots(_) => (to_peer(), false),
+        Accepted::Relay(_) => (to_peer(), true),
+    };
+    respond(socket, Directions { relays, client_port: None }, &welcome)
 }
 
 /// Whether a client means the cluster of this server.

@@ -12,7 +12,7 @@ use tokio::time::sleep;
 use super::bind::Bound;
 use super::connection_limits::ConnectionLimits;
 use super::http_listener::BoundHttp;
-use super::listener::{self, NativeListener};
+use super::listener::{self, NativeListener, Reception};
 use super::metrics_listener::BoundMetrics;
 use super::process_limits::ClientLimit;
 use crate::frontend::{HttpFrontEnd, WorkerPool};
@@ -96,10 +96,16 @@ impl BoundAddresses {
         }
         let limits = Rc::new(ConnectionLimits::new(limit));
         server.borrow_mut().meter.clients = Some(limits.clients());
-        let native = listener::accept_all(server, workers, sockets, &limits);
+        let for_clients = self.http.iter().filter(|_| !settings.config.node.clients_at_addr);
+        let reception = Rc::new(Reception {
+            server: Rc::clone(server),
+            workers: Rc::clone(workers),
+            limits: Rc::clone(&limits),
+            client_listeners: for_clients.flat_map(BoundHttp::listeners).collect(),
+        });
+        let native = listener::accept_all(&reception, sockets);
         let (server, mut http) = (&*server.borrow(), JoinSet::new());
-        let record =
-            self.http.map(|it| it.accept(server, &mut http, workers, &limits)).transpose()?;
+        let record = self.http.map(|it| it.accept(server, &mut http, &reception)).transpose()?;
         let (address, data) = (server.local.address.clone(), server.settings.data.display());
         server.events.emit(&Event::Listening { address, listens_on, data: data.to_string() });
         record.into_iter().for_each(|record| server.events.log(record));

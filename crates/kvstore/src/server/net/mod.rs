@@ -1,6 +1,7 @@
 //! The listening sockets of this server: who may connect, and the handshake that tells clients from
 //! peers.
 
+mod access;
 pub(super) mod bind;
 mod connection_limits;
 mod endpoint;
@@ -12,5 +13,6 @@ pub(super) mod metrics_listener;
 mod peer_http;
 mod plaintext_http;
 pub(super) mod process_limits;
+mod relay;
 pub(super) mod source_address;
 pub(super) mod stream_listener;

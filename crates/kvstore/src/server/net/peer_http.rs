@@ -1,6 +1,7 @@
 //! HTTP requests at `addr`. etcd serves its member list on its peer port, where programs that find
 //! a cluster through DNS read it. It needs no login there, but the TLS settings of peers apply.
 
+use std::collections::BTreeSet;
 use std::io;
 use std::net::SocketAddr;
 
@@ -8,7 +9,7 @@ use bytes::BytesMut;
 
 use super::connection_limits::ConnectionLimits;
 use crate::frontend::{DetachedHttpStream, HttpConnection, Layer, WorkerPool};
-use crate::server::TAKEOVER_PATH;
+use crate::server::local::LocalMember;
 use crate::server::state::SharedServer;
 use crate::server::tls::Port;
 use crate::service::Caller;
@@ -31,13 +32,18 @@ pub(super) async fn admits(
     }
     let Some(tls) = server.borrow().tls.clone() else { return true };
     let Some(chain) = socket.tls_chain() else { return true };
-    // The members of a takeover are peers, whose source address is not checked. The response to
-    // this request closes the connection.
-    let is_takeover = input.starts_with(format!("GET {TAKEOVER_PATH} HTTP/1.1\r\n").as_bytes());
-    let checked = tls.check_peer_http(chain, remote.ip(), !is_takeover).await;
+    let members = server_addresses(&server.borrow().local);
+    let checked = tls.check_peer_http(chain, remote, &members).await;
     checked
         .map_err(|reason| server.borrow().rejections.report(Port::Native, remote, reason))
         .is_ok()
+}
+
+/// The addresses of the members, and of the servers in the configuration.
+pub(super) fn server_addresses(local: &LocalMember) -> Vec<String> {
+    let listed = local.members().into_iter().flat_map(|it| it.addresses().map(|(_, at)| at));
+    let configured = local.settings.config.servers.iter().map(|it| it.address.as_str());
+    BTreeSet::from_iter(listed.chain(configured)).into_iter().map(str::to_owned).collect()
 }
 
 /// Passes an admitted connection to a worker.
@@ -56,6 +62,7 @@ pub(super) async fn serve(
         address: socket.peer_addr().ok(),
         stream: DetachedHttpStream { socket: socket.into_std()?, layer },
         caller: Caller::Anonymous,
+        needs_auth: false,
         is_loopback,
         is_metrics_only: false,
         peer_port_input: Some(input.freeze()),

@@ -178,7 +178,7 @@ impl Authorizer {
 
     /// Decides what the holder of a certificate may do as the server `id`, or says why it may do
     /// nothing.
-    fn permission_of(
+    pub(super) fn permission_of(
         &self,
         local: &LocalMember,
         peer: &PeerCredential,

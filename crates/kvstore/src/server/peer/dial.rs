@@ -26,6 +26,7 @@ use crate::tls::{Remote, explain};
 use crate::transport::buffered_socket::BufferedSocket;
 use crate::wire::frame::{self, HANDSHAKE_FRAME_BYTES_MAX};
 use crate::wire::handshake::{Answer, Hello, Refused, RefusedReason, Role, Timing, VersionRange};
+use crate::wire::relay::{Directions, RELAY_HELLO};
 
 /// How long a server may take to accept a connection and to answer its handshake.
 pub(crate) const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
@@ -43,6 +44,8 @@ pub(super) enum Purpose {
     Raft,
     /// Snapshots.
     Snapshots,
+    /// The bytes of one client.
+    Relay,
 }
 
 /// Whether a connection uses TLS.
@@ -243,13 +246,14 @@ async fn shake_hands(
     let socket = Rc::new(socket);
     let (me, hello) = (server.borrow().local.me, server.borrow().local.identity().hello_to(to));
     let epoch = DirEpoch::from(hello.epoch);
-    let role = match purpose {
-        Purpose::Raft => Role::Peer(hello),
-        Purpose::Snapshots => Role::Snapshots(hello),
+    let (role, flags) = match purpose {
+        Purpose::Raft => (Role::Peer(hello), 0),
+        Purpose::Snapshots => (Role::Snapshots(hello), 0),
+        Purpose::Relay => (Role::Peer(hello), RELAY_HELLO),
     };
     let hello = Hello { versions: VersionRange::OURS, role };
     socket
-        .append(|out| frame::encode(out, 0, &hello, HANDSHAKE_FRAME_BYTES_MAX))
+        .append(|out| frame::encode(out, flags, &hello, HANDSHAKE_FRAME_BYTES_MAX))
         .map_err(io::Error::other)?;
     socket.flush();
     let answer = read_answer(&socket, &mut input);
@@ -259,7 +263,11 @@ async fn shake_hands(
             false => ConnectError::OtherProgram(OtherProgram::recognise(&input)),
         });
     };
-    match answer? {
+    let (answer, directions) = answer?;
+    match answer {
+        Answer::Welcome(_) if purpose == Purpose::Relay && !directions.relays => {
+            Err(ConnectError::Refused("this release accepts no relayed clients".to_owned()))
+        }
         // A server that has seen nothing later than what this one just said is mistaken.
         Answer::Refused(Refused { reason: RefusedReason::RolledBack { seen }, text })
             if epoch.is_rolled_back_from(seen.into()) =>
@@ -288,11 +296,12 @@ async fn shake_hands(
 async fn read_answer(
     socket: &BufferedSocket,
     input: &mut BytesMut,
-) -> Result<Answer, ConnectError> {
+) -> Result<(Answer, Directions), ConnectError> {
     let Ok(frame) = socket.first_frame(input).await? else {
         return Err(ConnectError::OtherProgram(OtherProgram::recognise(input)));
     };
-    Ok(Answer::decode(frame.kind, &frame.body).map_err(io::Error::other)?)
+    let answer = Answer::decode(frame.kind, &frame.body).map_err(io::Error::other)?;
+    Ok((answer, frame.request_id.into()))
 }
 
 /// Ends a connection on which no answer came in time, and reads what still comes. Programs

@@ -171,14 +171,14 @@ fn unreadable(server: &SharedServer, from: &PeerSession, error: DecodeError) -> 
 }
 
 /// What to do with a message after any verification of its sender.
-enum Verdict {
+pub(super) enum Verdict {
     Accept,
     Ignore,
     Close,
 }
 
 /// Calls `decide` until it needs no further dial to verify the sender.
-async fn decide_verified(
+pub(super) async fn decide_verified(
     server: &SharedServer,
     session: &PeerSession,
     decide: impl Fn(&mut Server) -> Decision,

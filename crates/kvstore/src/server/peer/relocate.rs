@@ -93,7 +93,12 @@ async fn search(server: &SharedServer) -> Result<(), ServeError> {
         return Ok(());
     };
     let status = client.cluster_status().await;
-    server.borrow_mut().relocation.is_denied = status.servers.iter().any(requires_login);
+    let clients_at_addr = server.borrow().settings.config.node.clients_at_addr;
+    let is_denied = |server: &ServerStatus| match &server.report {
+        Err(ServerCondition::Refused(text)) => !clients_at_addr || access_error(text).is_some(),
+        _ => false,
+    };
+    server.borrow_mut().relocation.is_denied = status.servers.iter().any(is_denied);
     let ours = server.borrow().local.cluster_id();
     // This server's own term may be later than that of the leader, which does not hear it.
     let leaders = status.reports().filter(|it| it.role == ServerRole::Leader);
@@ -117,10 +122,6 @@ async fn search(server: &SharedServer) -> Result<(), ServeError> {
     }
     step(server, |it| it.report_warning());
     Ok(())
-}
-
-fn requires_login(server: &ServerStatus) -> bool {
-    matches!(&server.report, Err(ServerCondition::Refused(text)) if access_error(text).is_some())
 }
 
 /// Reads the configuration file again if this server has had no leader for long: the others may

@@ -61,7 +61,8 @@ pub(crate) struct Relocation {
     pub(super) servers_in_file: Option<Vec<ServerAddr>>,
     /// When it was read last.
     pub(super) file_read: Option<Instant>,
-    /// A server has refused the last request for its status, because it requires a login.
+    /// A server has refused the last request for its status, because it requires a login or
+    /// serves no clients there.
     pub(super) is_denied: bool,
     /// Since when it would take another incarnation together with the others.
     pub(super) ready_since: Option<Instant>,
@@ -116,10 +117,14 @@ impl Relocation {
         let is_anonymous =
             self.is_denied && tls.and_then(ServerTls::client_config_for_peers).is_none();
         if self.is_searching && Listing::of(local) != Listing::Current && is_anonymous {
+            let obstacle = match local.settings.config.node.clients_at_addr {
+                true => "authentication is enabled",
+                false => "the client URLs of the others are closed to it,",
+            };
             return Some(format!(
-                "{id} has moved, but cannot update the membership, because authentication is \
-                 enabled and servers cannot identify themselves without TLS; start {id} at its \
-                 previous address, or with an empty directory and run `kvctl member replace {id}`"
+                "{id} has moved, but cannot update the membership, because {obstacle} and servers \
+                 cannot identify themselves without TLS; start {id} at its previous address, or \
+                 with an empty directory and run `kvctl member replace {id}`"
             ));
         }
         if self.missed_since.is_some() && !self.is_copy {

@@ -43,6 +43,8 @@ pub(crate) struct Established {
     /// The plaintext that arrived with the end of the handshake.
     pub(crate) input: BytesMut,
     pub(crate) purpose: Purpose,
+    /// Whether the ALPN protocol is that of kvctl's clients.
+    pub(crate) is_binary: bool,
     /// The common name of a client's certificate, if that was verified and identifies a user.
     pub(crate) caller: Caller,
     /// The certificate of the other side, if the peer CA has verified it.
@@ -90,7 +92,10 @@ impl ServerTls {
                 let _ = NonBlocking(socket).write_all(&NO_TLS_ALERT);
                 return Ok(None);
             };
-            let config = Arc::clone(&profile.config);
+            let mut config = Arc::clone(&profile.config);
+            if port == Port::Clients {
+                Arc::make_mut(&mut config).alpn_protocols.push(CLIENT_PROTOCOL.to_vec());
+            }
             let started =
                 lane.run(remote.ip(), move || hello.into_connection(config).map_err(Box::new));
             let connection = started.await?.map_err(|failed| send_alert(socket, *failed))?;
@@ -145,9 +150,10 @@ impl ServerTls {
             _ => (Caller::Anonymous, None),
         };
         let revocation = self.sessions.add(chain, &credentials, purpose, remote);
+        let is_binary = connection.alpn_protocol() == Some(CLIENT_PROTOCOL);
         let mut input = BytesMut::new();
         let session = TlsSession::new(connection, revocation, &mut input);
-        Established { session, input, purpose, caller, peer }
+        Established { session, input, purpose, is_binary, caller, peer }
     }
 
     /// A server requests a certificate only if it verifies it, so one that is present is valid.
@@ -181,6 +187,7 @@ pub(in crate::server) async fn connect_unverified(
         session,
         input,
         purpose: Purpose::Dial,
+        is_binary: false,
         caller: Caller::Anonymous,
         peer: None,
     })
@@ -209,7 +216,7 @@ fn purpose_of(hello: &Accepted, port: Port, credentials: &Credentials) -> Purpos
         None => !has(Purpose::Client) && has(Purpose::PeerHttp),
     };
     match port {
-        Port::Http => Purpose::Http,
+        Port::Http | Port::Clients => Purpose::Http,
         Port::Metrics => Purpose::Metrics,
         Port::Native if offers(PEER_PROTOCOL) => Purpose::Peer,
         Port::Native if is_http => Purpose::PeerHttp,

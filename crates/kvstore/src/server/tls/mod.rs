@@ -9,6 +9,7 @@
 //! | `allowed_names.rs` | whether a certificate has one of the allowed names |
 //! | `peer_names.rs` | whether a certificate names a server |
 //! | `peer_http.rs` | whether a client may make HTTP requests at `addr` |
+//! | `source.rs` | whether a certificate names the address from which a peer connects |
 //! | `handshake.rs`, `lanes.rs` | handshakes, whose cryptography runs on other threads |
 //! | `sessions.rs` | the established connections, which are verified again after a reload |
 //! | `reload.rs` | the task that watches the files |
@@ -29,6 +30,7 @@ mod rejections;
 pub(super) mod reload;
 mod self_signed;
 mod sessions;
+mod source;
 mod standalone;
 mod state;
 #[cfg(test)]

@@ -41,6 +41,11 @@ impl PeerCertificate {
         Some(PeerCertificate { der: der.clone().into_owned(), info, configured: names.clone() })
     }
 
+    /// The host names and IP addresses among its subject alternative names.
+    pub(crate) fn hosts(&self) -> &[String] {
+        &self.info.hosts
+    }
+
     /// Whether it was issued to a server. A client may run on the host of a member.
     pub(crate) fn is_for_servers(&self) -> bool {
         self.info.allows_server_auth

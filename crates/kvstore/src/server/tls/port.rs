@@ -6,6 +6,8 @@ pub(in crate::server) enum Port {
     /// The address for the binary protocol and for peers.
     Native,
     Http,
+    /// An HTTP address that also serves the binary protocol to clients.
+    Clients,
     Metrics,
 }
 
@@ -14,7 +16,7 @@ impl Port {
     pub(in crate::server) fn key(self) -> &'static str {
         match self {
             Port::Native => "addr",
-            Port::Http => "http",
+            Port::Http | Port::Clients => "http",
             Port::Metrics => "metrics_listen",
         }
     }

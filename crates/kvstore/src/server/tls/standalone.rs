@@ -1,6 +1,6 @@
 //! A server's TLS settings, for a program that uses its ports before the server starts.
 
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::path::Path;
 use std::sync::Arc;
 
@@ -11,7 +11,6 @@ use rustls::{ClientConfig, ServerConfig, SignatureScheme};
 
 use super::credentials::{Dialer, Purpose};
 use super::paths::ProfilePaths;
-use super::peer_names::PeerCertificate;
 use super::state::ServerTls;
 use crate::config::FullConfig;
 use crate::server::error::ServeError;
@@ -117,20 +116,19 @@ impl StandaloneTls {
         Dialer::new(&paths, &tls.credentials().files, &tls.paths.protocol, &tls.names).ok()
     }
 
-    /// Whether the certificates of a peer are valid, and name its address `source` or the host of
-    /// one of `members`. A wildcard can match only the latter.
-    pub async fn admits_peer(
+    /// Checks the certificates of a peer that has connected from `source`. `members` are the
+    /// addresses of the cluster's servers.
+    ///
+    /// # Errors
+    /// Why the server would refuse this peer.
+    pub async fn check_peer(
         &self,
         chain: Vec<CertificateDer<'static>>,
-        source: IpAddr,
+        source: SocketAddr,
         members: &[String],
-    ) -> bool {
-        let Some(tls) = &self.tls else { return false };
-        let certificate = chain.first().and_then(|der| PeerCertificate::new(der, &tls.names));
-        let is_member = certificate.is_some_and(|it| {
-            it.is_for_servers() && members.iter().any(|address| it.names_host_of(address))
-        });
-        tls.check_peer_http(chain, source, !is_member).await.is_ok()
+    ) -> Result<(), String> {
+        let tls = self.tls.as_ref().ok_or("this member has no TLS settings")?;
+        tls.check_peer_http(chain, source, members).await
     }
 
     fn server_config(&self, purpose: Purpose) -> Option<Arc<ServerConfig>> {

@@ -1,8 +1,11 @@
 //! The certificates, connections and handshake threads of a server.
 
 use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
+use std::net::IpAddr;
 use std::path::Path;
 use std::sync::Arc;
+use std::time::Instant;
 
 use rustls::ClientConfig;
 
@@ -32,6 +35,8 @@ pub(in crate::server) struct ServerTls {
     pub(super) own_host: RefCell<String>,
     pub(super) sessions: Sessions,
     pub(super) lanes: Lanes,
+    /// When the DNS last confirmed each source address for the hosts of a certificate.
+    pub(super) confirmed_sources: RefCell<BTreeMap<(IpAddr, Vec<String>), Instant>>,
 }
 
 impl ServerTls {
@@ -84,6 +89,7 @@ impl ServerTls {
             retry_at: Cell::default(),
             own_host: RefCell::default(),
             sessions: Sessions::default(),
+            confirmed_sources: RefCell::default(),
             lanes: Lanes::new().map_err(ServeError::Runtime)?,
         })
     }

@@ -72,9 +72,14 @@ fn auth_warning(local: &LocalMember, tls: Option<&ServerTls>) -> Option<String> 
     let is_open =
         |purpose| credentials.profile(purpose).is_some_and(|it| !it.requires_certificate());
     (!is_enabled && (is_open(Purpose::Client) || is_open(Purpose::Http))).then(|| {
-        "clients are not authenticated: any client that can reach the port can read and write \
-         all data; set client_ca in [tls], or run `kvctl auth enable`"
-            .to_owned()
+        let consequence = match local.settings.serves_anyone {
+            true => "any client that can reach the port can read and write all data",
+            false => "only those on this machine are served",
+        };
+        format!(
+            "clients are not authenticated: {consequence}; set client_ca in [tls], or run `kvctl \
+             auth enable`"
+        )
     })
 }
 

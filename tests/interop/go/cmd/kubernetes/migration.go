@@ -302,7 +302,7 @@ func (m *migration) emptyOthers() error {
 		return err
 	}
 	// The manual says that kvctl connects to a peer address.
-	return m.run(`test "$(kvctl -e 192.0.2.2:2380 --cacert ca.crt --cert healthcheck-client.crt \
+	return m.run(`test "$(kvctl -e 192.0.2.2:2379 --cacert ca.crt --cert healthcheck-client.crt \
 		--key healthcheck-client.key --timeout 60s get --prefix /first --keys-only)" = /first`)
 }
 

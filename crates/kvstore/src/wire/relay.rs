@@ -1,0 +1,99 @@
+//! How a client reaches a server whose `addr` does not serve it: at another port of the same host,
+//! or through a member that relays its connection.
+//!
+//! A handshake has no room for new fields, but its request ID is unused, and every release ignores
+//! it. The flags below are in that field, so they need no protocol version.
+
+use core::net::SocketAddr;
+
+use bytes::{Bytes, BytesMut};
+use serde::{Deserialize, Serialize};
+
+use super::auth::Login;
+use super::frame::{Kind, Message, postcard_message};
+use crate::store::auth::Caller;
+use crate::store::codec::{self, DecodeError};
+
+/// The request ID of a hello that begins a relay. After the welcome, a client sends [`Relay`], and
+/// a peer sends [`Relayed`].
+pub const RELAY_HELLO: u64 = 1 << 16;
+
+/// The longest frame of these messages, and of the responses to them.
+pub const RELAY_FRAME_BYTES_MAX: u32 = 1024;
+
+/// The request ID of the response to a hello.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Directions {
+    /// In a welcome: this server takes part in relays, and clients may need them.
+    pub relays: bool,
+    /// In a refusal: this port of the same host serves clients.
+    pub client_port: Option<u16>,
+}
+
+impl From<Directions> for u64 {
+    fn from(Directions { relays, client_port }: Directions) -> u64 {
+        (u64::from(relays) * RELAY_HELLO) | u64::from(client_port.unwrap_or(0))
+    }
+}
+
+impl From<u64> for Directions {
+    fn from(bits: u64) -> Directions {
+        let client_port = Some(bits as u16).filter(|port| *port != 0);
+        Directions { relays: bits & RELAY_HELLO != 0, client_port }
+    }
+}
+
+/// Turns a client's connection into one to another member. The response is the welcome of that
+/// member, a refusal, or the failure of the login.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Relay {
+    /// The ID of the member.
+    pub to: String,
+    /// The relaying server checks it, so that the password does not cross the peers' network.
+    pub login: Option<Login>,
+}
+
+/// What the relaying member has established about its client. All further bytes are the client's.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Relayed {
+    /// The protocol version of the client.
+    pub version: u16,
+    /// Its certificate or its login.
+    pub caller: Caller,
+    /// Its source address.
+    pub address: SocketAddr,
+    /// Whether it may be served only while auth is enabled.
+    pub needs_auth: bool,
+}
+
+postcard_message!(Relay, Kind::RELAY);
+postcard_message!(Relayed, Kind::RELAYED);
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::wire::auth::Secret;
+
+    fn check<M: Message + PartialEq + std::fmt::Debug>(message: &M, golden: &'static [u8]) {
+        let mut body = BytesMut::new();
+        message.encode_body(&mut body);
+        assert_eq!(body, golden);
+        assert_eq!(&M::decode_body(&Bytes::from_static(golden)).unwrap(), message);
+        for end in 0..golden.len() {
+            M::decode_body(&Bytes::from_static(&golden[..end])).unwrap_err();
+        }
+    }
+
+    #[test]
+    fn the_encodings_are_the_golden_ones() {
+        let login = Login { timeout_ms: 5, user: "a".to_owned(), password: Secret("p".to_owned()) };
+        check(&Relay { to: "s2".to_owned(), login: Some(login) }, b"\x02s2\x01\x05\x01a\x01p");
+        let (caller, address) = (Caller::Login(9), SocketAddr::from(([10, 0, 0, 1], 80)));
+        let relayed = Relayed { version: 7, caller, address, needs_auth: true };
+        check(&relayed, &[7, 3, 9, 0, 10, 0, 0, 1, 80, 1]);
+        for (bits, relays, client_port) in [(0x1_0000, true, None), (2379, false, Some(2379))] {
+            assert_eq!(u64::from(Directions { relays, client_port }), bits);
+            assert_eq!(Directions::from(bits), Directions { relays, client_port });
+        }
+    }
+}
