@@ -295,7 +295,7 @@ pub(crate) struct ServeArgs {
     /// `metrics_listen` in the configuration]
     #[arg(long, value_name = "HOST:PORT", value_parser = values::address)]
     pub(crate) metrics_listen: Option<String>,
-    /// Allow plaintext connections on a non-loopback address
+    /// Serve other machines without TLS, or without `client_ca` while auth is disabled
     #[arg(long)]
     pub(crate) insecure: bool,
     /// Threads that serve client connections; 0 serves them on the event loop [default:
