@@ -188,12 +188,13 @@ stage_robustness() {
         -duration 0 -seed "$PROPTEST_RNG_SEED"
 }
 
-# Damages stopped servers in 150 ways, and fills disks of 500 MiB with 30 bursts.
+# Damages stopped servers in 150 ways, fills disks with 30 bursts, and crashes servers 200 times.
 stage_faults() {
     [ "$(id -u)" = 0 ] || skip "needs root"
     FAULT_SEEDS=0..100 cargo_test --test servers -- damage::seeded::a_damaged_single
     FAULT_SEEDS=0..50 cargo_test --test servers -- damage::seeded::a_damaged_member
     FAULT_SEEDS=0..30 cargo_test --test system -- --test-threads 1 bursts::
+    FAULT_SEEDS=0..100 cargo_test --test system -- power_loss::
 }
 
 # back_up_to PROGRAM: runs the fault test of the backup against a server of an object store.

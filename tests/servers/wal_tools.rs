@@ -51,6 +51,8 @@ fn killed() -> (Cluster, PathBuf) {
     }
     cluster.kill_all();
     let data = cluster.server("s1").data().to_path_buf();
+    // The tests tear the last write, which is impossible once the floor covers it.
+    let _ = fs::remove_file(data.join("stopped-at"));
     // Each write must be alone in its batch. In a new minute the leader's mark comes before it.
     let marks = wal("dump", &data, &[]).stdout.matches(" UTC").count();
     if marks > 1 { killed() } else { (cluster, data) }

@@ -6,6 +6,7 @@ mod daemon;
 mod full_disk;
 mod host_names;
 mod interrupted_repair;
+mod power_loss;
 mod stalls;
 mod system_calls;
 mod takeover;
@@ -16,6 +17,7 @@ fn main() -> std::process::ExitCode {
         full_disk::trials(),
         bursts::trials(),
         interrupted_repair::trials(),
+        power_loss::trials(),
         host_names::trials(),
         daemon::trials(),
         system_calls::trials(),

@@ -115,6 +115,8 @@ fn count_beyond_idle(processes: &[u32], work: impl FnOnce()) -> Vec<Calls> {
     std::thread::sleep(took);
     for (calls, idle) in counts.iter_mut().zip(tracing.end().expect("strace works")) {
         calls.all = calls.all.saturating_sub(idle.all);
+        // While the log grows, its floor is synced once a second.
+        calls.syncs = calls.syncs.saturating_sub(took.as_secs());
     }
     counts
 }

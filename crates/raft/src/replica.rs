@@ -5,11 +5,13 @@
 //! Read this file first; `proposals` batches commands, `apply` passes them to the state machine,
 //! `snapshots` writes and installs snapshots, `space` reserves disk space for them,
 //! `snapshot_transfer` sends them to other servers, `reclaim` frees disk space after the state has
-//! shrunk, `purge` removes deleted data, and `job` holds the work for other threads.
+//! shrunk, `purge` removes deleted data, `log_checks` watches the log's files, and `job` holds the
+//! work for other threads.
 
 mod apply;
 mod fatal;
 mod job;
+mod log_checks;
 mod membership;
 mod proposals;
 mod purge;
@@ -23,12 +25,12 @@ mod transport;
 use std::collections::{BTreeMap, VecDeque};
 
 use crate::node::{
-    Actions, ChangeOutcome, Config, Configuration, Entries, Entry, Envelope, Event, Fetch, FetchId,
-    Incarnation, Index, LeadershipChanged, Member, Message, Node, NodeId, Payload, ProposeError,
-    ReadError, ReadId, RestoreError, Status, Term, TransferEnded, TransferError,
+    Actions, Append, ChangeOutcome, Config, Configuration, Entries, Entry, Envelope, Event, Fetch,
+    FetchId, Incarnation, Index, LeadershipChanged, Member, Message, Node, NodeId, Payload,
+    ProposeError, ReadError, ReadId, RestoreError, Status, Term, TransferEnded, TransferError,
 };
 use crate::state_machine::StateMachine;
-use crate::storage::{LogError, LogStore, ReadBack, StartupState, WriteMode};
+use crate::storage::{Floor, LogError, LogStore, ReadBack, StartupState, WriteMode};
 
 #[doc(hidden)]
 pub use crate::compat::replica::*;
@@ -157,6 +159,9 @@ impl<M: StateMachine> Replica<M> {
         let mut snapshots = Snapshots::new(snapshots, config.heartbeat_ticks);
         snapshots.space.count_unapplied(state.last.index, log.replay_bytes);
         let mut node = Node::restore(config, state, seed)?;
+        if let Some(Floor::Replicated(floor)) = log.floor() {
+            node.set_floor(floor);
+        }
         snapshots.store.mended.into_iter().for_each(|it| node.on_snapshot_damaged(it));
         node.set_earlier_terms_reserve(log.reserve_for_earlier_terms());
         node.set_free_bytes(log.free_bytes());
@@ -196,7 +201,9 @@ impl<M: StateMachine> Replica<M> {
     /// A tenth of a heartbeat has passed.
     pub fn tick(&mut self) {
         self.node.tick();
-        self.tick_snapshots();
+        if !self.log.is_removed() {
+            self.tick_snapshots();
+        }
         self.snapshots.jobs.extend(self.unapplied.tick().map(job::JobKind::RunCommand));
     }
 
@@ -332,7 +339,7 @@ impl<M: StateMachine> Replica<M> {
                 {
                     return Ok(true);
                 }
-                self.write()?;
+                self.write().or_else(|error| self.on_log_error(error))?;
             }
             self.propose_queued();
             let actions = self.node.drain();
@@ -390,7 +397,24 @@ impl<M: StateMachine> Replica<M> {
         if let Some(offer) = offered {
             self.on_offered(offer);
         }
-        for fetch in fetch {
+        if !self.log.is_removed() {
+            self.use_log(fetch, compact, append).or_else(|error| self.on_log_error(error))?;
+        }
+        // What a write has taken is told with it, from when it was handed in.
+        if !self.log.is_pending() {
+            self.report_blocked();
+        }
+        self.complete_reads();
+        Ok(())
+    }
+
+    fn use_log(
+        &mut self,
+        fetches: Vec<Fetch>,
+        compact: Option<Index>,
+        append: Option<Append>,
+    ) -> Result<(), LogError> {
+        for fetch in fetches {
             match self.on_disk(|log| log.read(&fetch))? {
                 ReadBack::Entries(entries) => self.node.on_fetched(fetch.id, entries),
                 ReadBack::Lost(lost) => self.node.on_fetch_corrupt(fetch.id, lost),
@@ -403,16 +427,11 @@ impl<M: StateMachine> Replica<M> {
             self.promise_space(&append);
             self.on_disk(|log| log.submit_verified(append))?;
         }
-        // What a write has taken is told with it, from when it was handed in.
-        if !self.log.is_pending() {
-            self.report_blocked();
-        }
-        self.complete_reads();
         Ok(())
     }
 
     /// Has the log write what was submitted, and tells the node what is durable.
-    fn write(&mut self) -> Result<(), Fatal> {
+    fn write(&mut self) -> Result<(), LogError> {
         self.write_deferred = false;
         let tickets = self.on_disk(LogStore::complete)?;
         let took = u32::try_from(self.blocked_ticks).unwrap_or(u32::MAX);
@@ -567,38 +586,5 @@ impl<M: StateMachine> Replica<M> {
     #[doc(hidden)]
     pub fn hold_log_after(&mut self, index: Option<Index>) {
         self.node.hold_log_after(index);
-    }
-
-    /// The next full segment of the log to be read again, so that damage is found while others
-    /// still have what it took. It may run on any thread. `None` when all were read; the next
-    /// call begins with the oldest.
-    pub fn scrub(&mut self) -> Option<wal::Scrub> {
-        self.log.scrub()
-    }
-
-    /// Takes the outcome of a [`scrub`](Self::scrub); what was found to be damaged is asked of
-    /// the others.
-    ///
-    /// # Errors
-    /// More than payloads is damaged, or the segment could not be read: the replica must stop.
-    pub fn on_scrubbed(&mut self, scrubbed: wal::Scrubbed) -> Result<(), Fatal> {
-        self.check_running()?;
-        let lost = self.log.finish_scrub(scrubbed).map_err(Fatal::from);
-        let lost = lost.inspect_err(|error| self.fail(error))?;
-        self.node.on_corrupt_entries(&lost);
-        Ok(())
-    }
-
-    /// Stops, closing the log so that the next start can tell that nothing was lost.
-    ///
-    /// # Errors
-    /// The disk failed.
-    pub fn close(self) -> Result<(), LogError> {
-        self.snapshots.stop();
-        if self.node.configuration().members().eq([self.node.me()]) {
-            let status = self.node.status();
-            self.log.note_committed(status.commit.min(status.durable));
-        }
-        self.log.close()
     }
 }

@@ -8,6 +8,7 @@ use std::any::Any;
 use std::fmt;
 use std::io;
 use std::sync::Arc;
+use std::time::Duration;
 
 use rustix::io::Errno;
 
@@ -41,6 +42,14 @@ pub trait Disk: Send + Sync + fmt::Debug {
 
     /// Creates a file that must not exist yet.
     fn create(&self, name: &str) -> io::Result<Box<dyn File>>;
+
+    /// Identifies the file that the path of this name leads to now.
+    ///
+    /// Fails with [`io::ErrorKind::Unsupported`] if the disk cannot tell files apart.
+    fn file_id(&self, name: &str) -> io::Result<FileId> {
+        let _ = name;
+        Err(io::ErrorKind::Unsupported.into())
+    }
 
     /// Renames a file, replacing the target if there is one.
     fn rename(&self, from: &str, to: &str) -> io::Result<()>;
@@ -83,6 +92,15 @@ pub trait Disk: Send + Sync + fmt::Debug {
 
     /// The full path of a name, for messages to people.
     fn path(&self, name: &str) -> String;
+}
+
+/// Distinguishes a file from its copies. A rename or a reboot does not change it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct FileId {
+    /// The inode number, which the file system may reuse once the file is removed and closed.
+    pub inode: u64,
+    /// The creation time since the Unix epoch; zero if the file system does not record it.
+    pub created: Duration,
 }
 
 /// The alignment of the offset, length and memory address of a write through

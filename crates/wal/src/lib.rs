@@ -169,6 +169,7 @@ pub use real_disk::free_gradually;
 pub use repair::LostPayload;
 pub use salvage::{Plan, Salvage};
 pub use scrub::{Scrub, Scrubbed};
+pub use segment::segment_name;
 pub use wal::Wal;
 
 /// Runs the code in the README as a doctest.

@@ -4,6 +4,32 @@
 use std::fs;
 use std::io;
 use std::num::NonZeroU64;
+use std::path::Path;
+use std::time::Duration;
+
+use crate::disk::FileId;
+
+/// Unlike [`fs::metadata`], this does not request the modification time. After such a request,
+/// Linux updates the inode with the next write, and NFS contacts its server.
+#[cfg(target_os = "linux")]
+pub(crate) fn file_id(path: &Path) -> io::Result<FileId> {
+    use rustix::fs::{AtFlags, CWD, StatxFlags};
+
+    let wanted = StatxFlags::INO | StatxFlags::BTIME;
+    let about = rustix::fs::statx(CWD, path, AtFlags::STATX_DONT_SYNC, wanted)?;
+    let is_known = about.stx_mask & StatxFlags::BTIME.bits() != 0;
+    let seconds = u64::try_from(about.stx_btime.tv_sec).ok().filter(|_| is_known);
+    let created = seconds.map(|seconds| Duration::new(seconds, about.stx_btime.tv_nsec));
+    Ok(FileId { inode: about.stx_ino, created: created.unwrap_or_default() })
+}
+
+#[cfg(not(target_os = "linux"))]
+pub(crate) fn file_id(path: &Path) -> io::Result<FileId> {
+    let about = fs::metadata(path)?;
+    let created = about.created().ok().and_then(|it| it.duration_since(std::time::UNIX_EPOCH).ok());
+    let inode = std::os::unix::fs::MetadataExt::ino(&about);
+    Ok(FileId { inode, created: created.unwrap_or(Duration::ZERO) })
+}
 
 /// Has the next reads of a file, or of its first `bytes`, come from the disk.
 #[cfg(target_os = "linux")]

@@ -7,8 +7,8 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, Weak};
 
-use crate::disk::{Disk, File, Lock};
-use crate::platform::FileMap;
+use crate::disk::{Disk, File, FileId, Lock};
+use crate::platform::{FileMap, file_id};
 use crate::real_disk::LockedFile;
 use crate::real_disk::{RealFile, directory_names, file_names};
 use crate::sync::locked;
@@ -83,6 +83,10 @@ impl Disk for ReadOnlyDisk {
 
     fn create(&self, _: &str) -> io::Result<Box<dyn File>> {
         refused()
+    }
+
+    fn file_id(&self, name: &str) -> io::Result<FileId> {
+        file_id(&self.path.join(name))
     }
 
     fn rename(&self, _: &str, _: &str) -> io::Result<()> {

@@ -13,7 +13,7 @@ use rustix::fs::{FallocateFlags, RenameFlags, renameat_with};
 use rustix::io::Errno;
 
 use crate::copy_on_write::{unshare, write_in_place};
-use crate::disk::{Disk, File, Lock};
+use crate::disk::{Disk, File, FileId, Lock};
 use crate::platform;
 
 /// The mode of new directories: all that their owner may do, and nothing for others.
@@ -152,6 +152,10 @@ impl Disk for RealDisk {
     fn create(&self, name: &str) -> io::Result<Box<dyn File>> {
         let file = new_file_options().create_new(true).open(self.path.join(name))?;
         Ok(Box::new(RealFile::new(file)))
+    }
+
+    fn file_id(&self, name: &str) -> io::Result<FileId> {
+        platform::file_id(&self.path.join(name))
     }
 
     fn rename(&self, from: &str, to: &str) -> io::Result<()> {

@@ -27,7 +27,7 @@ const FILL_BYTES: u64 = 2 * 1024 * 1024;
 static ZEROS: [u8; 8 * 1024] = [0; 8 * 1024];
 
 /// The file name of a segment.
-pub(crate) fn segment_name(sequence: u64) -> String {
+pub fn segment_name(sequence: u64) -> String {
     format!("{sequence:016x}{SUFFIX}")
 }
 

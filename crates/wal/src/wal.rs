@@ -4,6 +4,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 use std::io;
+use std::ops::RangeInclusive;
 use std::sync::{Arc, Mutex, OnceLock};
 
 use crate::active::{Active, PreparedSegment};
@@ -312,6 +313,11 @@ impl Wal {
     /// How many segment files hold entries or metadata that are still needed.
     pub fn segment_count(&self) -> usize {
         self.segments.len()
+    }
+
+    /// The sequence numbers of those segments. The last one is being written.
+    pub fn sequences(&self) -> RangeInclusive<u64> {
+        self.segments.oldest_sequence().unwrap_or(self.active.sequence)..=self.active.sequence
     }
 
     /// The last index and the total file size of the segments that end at least `distance_bytes`

@@ -4,6 +4,7 @@
 use std::sync::Arc;
 use std::{fmt, io};
 
+use wal::disk::FileId;
 use wal::{Disk, File, Lock};
 
 /// Opens a value file in place of the directory that it is given.
@@ -41,6 +42,10 @@ impl Disk for InterceptedDisk {
 
     fn create(&self, name: &str) -> io::Result<Box<dyn File>> {
         self.disk.create(name)
+    }
+
+    fn file_id(&self, name: &str) -> io::Result<FileId> {
+        self.disk.file_id(name)
     }
 
     fn rename(&self, from: &str, to: &str) -> io::Result<()> {

@@ -1,5 +1,6 @@
 //! Damage in the data directories of real servers: what stays served, and what the tools salvage.
 
+mod lost_log;
 mod seeded;
 mod values;
 

@@ -3,7 +3,7 @@
 use std::io::{self, Write};
 
 use raft::storage::{
-    DamagedFile, DataDirError, FileRole, SnapshotHealth, Stage, decode_hard_state,
+    DamagedFile, DataDirError, FileRole, Floor, SnapshotHealth, Stage, decode_hard_state,
 };
 use serde_json::{Value, json};
 use wal::{Finding, Health, Inspector, OpenError, Summary, TornTail};
@@ -153,6 +153,10 @@ impl Verified {
                     Some(id) if self.has_only(&["lost_payload"]) => failure.hint(format!(
                         "start {id} to fetch the lost payloads from the other servers"
                     )),
+                    Some(id) if self.has_only(&["lost_end", "lost_payload", "torn"]) => failure
+                        .hint(format!(
+                            "start {id} to fetch the lost entries from the other servers"
+                        )),
                     Some(id)
                         if self.has_damaged_snapshots() && self.has_only(&REPAIRED_BY_SERVER) =>
                     {
@@ -209,7 +213,12 @@ fn verify(global: &Global, location: &LogLocation) -> Result<Verified, Failure> 
         }
     }
     let summary = inspector.summarize().map_err(|error| location.failure(error))?;
-    if location.server.is_some() {
+    if let Some(server) = &location.server {
+        let last = summary.last.index;
+        if let Some(floor) = server.recorded_floor.map(Floor::index).filter(|it| it.0 > last) {
+            let words = format!("the log ends at entry {last}, but had reached entry {floor}");
+            verified.note_damage("lost_end", "log", words);
+        }
         let SnapshotHealth { usable, damaged, .. } = &verified.snapshots;
         let start = summary.start.index;
         if usable.as_ref().map_or(0, |(_, index)| index.0) < start && damaged.is_empty() {

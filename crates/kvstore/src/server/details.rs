@@ -65,6 +65,9 @@ fn unconnected_voters(local: &LocalMember, peers: &Peers) -> Vec<String> {
 /// will stop replicating them. Only the leader enforces a quota.
 pub(super) fn write_refusal(local: &LocalMember, quota: Option<Quota>) -> Option<WriteRefusal> {
     let node = local.node()?;
+    if node.is_log_removed() {
+        return Some(WriteRefusal::LOG_REMOVED);
+    }
     if is_disk_full(node) {
         return Some(WriteRefusal::DISK_FULL);
     }

@@ -1,5 +1,4 @@
-//! Reads the log on the disk again, slowly and for ever, so that what rots is found while the other
-//! servers still have it. What is found is repaired by the replica; this only sets the pace.
+//! Sets the pace of the checks of the log on the disk. The replica acts on what they find.
 
 use std::time::Duration;
 
@@ -8,12 +7,39 @@ use tokio::task::spawn_blocking;
 use tokio::time::sleep;
 
 use super::state::SharedServer;
+use super::warnings::disk_space::removed_log;
 
 /// Between two segments. With segments of 64 MiB, a little more than 2 MB a second.
 const PAUSE: Duration = Duration::from_secs(30);
 
-/// Reads one full segment after the other, with pauses, on a thread of its own.
+/// The recorded floor is at most this much older than the last write, on a disk that keeps up.
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+
 pub(super) async fn run(server: SharedServer) {
+    tokio::join!(scrub(&server), check_log(&server));
+}
+
+/// Records the floor on a helper thread, until the log's files are found to be removed.
+async fn check_log(server: &SharedServer) {
+    loop {
+        sleep(CHECK_INTERVAL).await;
+        let checked = server.borrow_mut().local.replica_mut().map(Replica::check_log);
+        match checked.transpose() {
+            Ok(Some(Some(write))) => drop(spawn_blocking(|| write.run())),
+            Ok(_) => {}
+            Err(error) => return server.borrow().failures.report(error.into()),
+        }
+        let server = server.borrow();
+        if let Some(text) = removed_log(&server.local) {
+            server.inbox.wake();
+            return server.events.warn("log-removed", text);
+        }
+    }
+}
+
+/// Reads one full segment after the other, slowly and on a helper thread, so that corruption is
+/// found while the other servers still have intact copies.
+async fn scrub(server: &SharedServer) {
     loop {
         sleep(PAUSE).await;
         let scrub = server.borrow_mut().local.replica_mut().and_then(Replica::scrub);

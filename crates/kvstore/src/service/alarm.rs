@@ -67,11 +67,13 @@ impl SpaceAlarm {
     }
 }
 
-/// Whether this server leads, and its disk is full or its quota is reached.
+/// Whether this server leads, and its disk is full, its log was removed or its quota is reached.
 fn refuses_writes(host: &impl Host) -> bool {
     let leader = host.node().filter(|node| node.role() == RoleName::Leader);
     leader.zip(host.store()).is_some_and(|(node, store)| {
-        node.lacks_space() || StorageUsage::of(store, host.quota()).refuses_writes
+        node.lacks_space()
+            || node.is_log_removed()
+            || StorageUsage::of(store, host.quota()).refuses_writes
     })
 }
 

@@ -175,6 +175,7 @@ impl<R: Requester> Service<R> {
 fn refused(host: &impl Host, error: &ProposeError) -> ServiceError {
     let (kind, message) = match error {
         ProposeError::NoSpace { .. } => (ErrorKind::NoSpace, host.no_space_message()),
+        ProposeError::LogRemoved => (ErrorKind::Internal, error.to_string()),
         ProposeError::Membership(cause) => (admin::change_error_kind(cause), error.to_string()),
         ProposeError::Overloaded { .. } => (ErrorKind::Overloaded, error.to_string()),
         ProposeError::TooLarge { .. } => (ErrorKind::TooLarge, error.to_string()),

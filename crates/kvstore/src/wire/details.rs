@@ -105,6 +105,8 @@ pub struct WriteRefusal(Cow<'static, str>);
 impl WriteRefusal {
     /// The log has no space on the disk.
     pub const DISK_FULL: WriteRefusal = WriteRefusal(Cow::Borrowed("disk_full"));
+    /// The files of the log were removed while the server was running.
+    pub const LOG_REMOVED: WriteRefusal = WriteRefusal(Cow::Borrowed("log_removed"));
     /// The keys have reached the leader's quota, or the fixed limit of the store.
     pub const QUOTA: WriteRefusal = WriteRefusal(Cow::Borrowed("quota"));
 

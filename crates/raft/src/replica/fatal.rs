@@ -33,6 +33,7 @@ fn repeated(error: &LogError) -> LogError {
         LogError::Repair(error) => error.clone().into(),
         LogError::NotNoted { cause, .. } => repeated(cause),
         LogError::InvalidContent(what) => LogError::InvalidContent(what.clone()),
+        LogError::Removed { path } => LogError::Removed { path: path.clone() },
         // These occur only before a replica exists.
         LogError::Create(_) | LogError::Open(_) => wal::WalError::Stopped.into(),
     }

@@ -12,7 +12,7 @@ use crate::state_machine::StateMachine;
 impl<M: StateMachine> Replica<M> {
     /// Whether what is queued has to wait for what is under way.
     fn has_to_wait(&self) -> bool {
-        self.is_small_batch() || self.waits_for_disk()
+        (self.is_small_batch() || self.waits_for_disk()) && !self.log.is_removed()
     }
 
     /// Whether more entries are under way than are queued. Every batch costs each server a write, a

@@ -148,6 +148,7 @@ impl<M: StateMachine> Replica<M> {
             self.snapshots.background_in_ticks = None;
             self.snapshots.jobs.push_back(JobKind::Background(work));
         }
+        self.drop_disk_jobs_if_removed();
         self.failure.is_none().then(|| self.snapshots.take_job())?
     }
 

@@ -252,6 +252,9 @@ impl<M: StateMachine> Replica<M> {
     /// only commands that make the state smaller: without a snapshot the log could never be
     /// shortened.
     pub(super) fn update_free_bytes(&mut self) {
+        if self.log.is_removed() {
+            return;
+        }
         let (balance, segment) = (self.limit_log(), self.log.segment_bytes());
         let unpromised = balance.map(|bytes| u64::try_from(bytes).unwrap_or(0));
         let (room, kept) = self.on_disk(|log| (log.free_bytes(), log.kept()));

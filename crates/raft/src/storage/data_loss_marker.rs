@@ -15,6 +15,7 @@ use thiserror::Error;
 use wal::{Disk, Inspector, OpenError, Plan, Salvage};
 
 use super::atomic_file::{read_note, replace_file};
+use super::floor::Floor;
 
 /// The file's name, in the server's directory or in that of its log.
 const NAME: &str = "lost-history";
@@ -52,7 +53,13 @@ pub fn salvage_log(
 ) -> Result<Salvage, SalvageLogError> {
     write_data_loss_marker(data_dir, account)
         .map_err(|source| SalvageLogError::Note { path: data_dir.path(""), source })?;
-    Ok(log.carry_out(plan)?)
+    let salvage = log.carry_out(plan)?;
+    // This comes last, because the plan of a repeated attempt depends on the floor.
+    let reset = Floor::reset(data_dir);
+    reset
+        .map_err(|error| wal::Failure::new("reset the floor in", data_dir.path(""), error))
+        .map_err(OpenError::from)?;
+    Ok(salvage)
 }
 
 /// Notes in a directory, durably, that the log in it has lost history. Every later start of the

@@ -8,11 +8,11 @@ use wal::disk::is_exhaustion;
 use wal::{Disk, Lock};
 
 use super::atomic_file::lock_data_dir;
-use super::clean_stop::committed_at_stop;
 use super::data_dir::{
     DataDirError, LOG, SNAPSHOTS, check_data_loss_marker, find_active_dir, find_identity,
     find_initial_cluster, other_log,
 };
+use super::floor::Floor;
 use super::identity::{Identity, Stage};
 use super::log_store::LogError;
 use super::snapshot_file::SnapshotError;
@@ -38,9 +38,10 @@ pub struct DataDirReport {
     /// Where everything but lock and identity lies, if that is not the directory itself: it was
     /// recovered.
     pub active_dir: Option<Arc<dyn Disk>>,
+    /// The floor that the server has recorded, if the record is valid.
+    pub recorded_floor: Option<Floor>,
     /// The directory of the snapshots, if there is one.
     snapshots: Option<Arc<dyn Disk>>,
-    committed_at_stop: Option<Index>,
     pub(super) lock: Arc<Lock>,
 }
 
@@ -99,7 +100,7 @@ impl DataDirReport {
             log: None,
             active_dir: None,
             snapshots: None,
-            committed_at_stop: None,
+            recorded_floor: None,
             lock: Arc::new(lock),
         };
         report.active_dir = report.note(find_active_dir(disk))?.flatten();
@@ -125,7 +126,7 @@ impl DataDirReport {
         report.log = log.filter(|_| has_log);
         let stage = report.identity.as_ref().map(|identity| identity.stage);
         if let Some(Stage::Member { log: expected, .. }) = stage {
-            report.committed_at_stop = committed_at_stop(active_dir, expected);
+            report.recorded_floor = Floor::read(active_dir, expected);
             let path = active_dir.path(LOG);
             let found = match &report.log {
                 Some(log) => wal::Wal::identify(Arc::clone(log)).map_err(LogError::Open)?,
@@ -145,13 +146,14 @@ impl DataDirReport {
     }
 
     /// An index that the log must have held once: the server wrote the newest whole snapshot
-    /// itself, out of its log, or noted it when it stopped. A start holds the log to it. Reads
+    /// itself, out of its log, or recorded it as the only voter. A start holds the log to it. Reads
     /// every snapshot up to that one.
     ///
     /// # Errors
     /// The disk failed, or a newer program wrote a snapshot.
     pub fn floor(&self) -> Result<Option<Index>, DataDirError> {
-        Ok(self.own_snapshot()?.max(self.committed_at_stop))
+        let recorded = self.recorded_floor.filter(|it| matches!(it, Floor::OnlyCopy(_)));
+        Ok(self.own_snapshot()?.max(recorded.map(Floor::index)))
     }
 
     fn own_snapshot(&self) -> Result<Option<Index>, DataDirError> {

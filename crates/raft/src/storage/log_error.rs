@@ -32,6 +32,12 @@ pub enum LogError {
         /// Why it could not be noted.
         source: io::Error,
     },
+    /// A file of the log was removed or replaced while the log was open.
+    #[error("{path} was removed or replaced while the server was running")]
+    Removed {
+        /// The file.
+        path: String,
+    },
     /// The log is whole, but what it says makes no sense.
     #[error("the log has valid checksums but invalid content: {0}")]
     InvalidContent(String),
@@ -43,7 +49,7 @@ impl LogError {
     pub fn is_damage(&self) -> bool {
         match self {
             LogError::Open(error) => error.is_damage(),
-            LogError::InvalidContent(_) | LogError::Read(_) => true,
+            LogError::InvalidContent(_) | LogError::Read(_) | LogError::Removed { .. } => true,
             LogError::NotNoted { cause, .. } => cause.is_damage(),
             LogError::Repair(error) => matches!(error, wal::RepairError::Read(_)),
             LogError::Create(_) | LogError::Append(_) | LogError::Write(_) => false,

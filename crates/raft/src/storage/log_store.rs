@@ -8,9 +8,11 @@ use std::time::{Duration, Instant};
 use wal::Disk;
 
 use super::entry::{from_position, from_wal, to_position, to_wal};
+use super::floor::Recorded;
 use super::hard_state::{decode_hard_state, encode_hard_state};
 pub use super::log_error::LogError;
 use super::log_io::{Flusher, LogIo, TimedFlush, WriteMode};
+use super::presence::Presence;
 use super::segment_prealloc::{Backoff, JobThread};
 use super::snapshot_store::SnapshotOptions;
 use super::unreadable_segments::{UnreadableSegments, record_unreadable_segment};
@@ -87,6 +89,8 @@ pub struct LogFindings {
     pub torn_tail: Option<TornTail>,
     /// A part that could not be read and was discarded, since a snapshot covers it.
     pub discarded: Option<String>,
+    /// The log has lost its end, which reached at least this index. A leader sends it again.
+    pub lost_through: Option<Index>,
 }
 
 /// An unfinished last write, of which nothing says that it was ever acknowledged.
@@ -135,8 +139,10 @@ pub struct LogStore {
     pub(super) scrubbed: u64,
     /// A new start of the log was staged and not yet committed.
     pub(super) compacted: bool,
-    /// Where it is noted which segments could not be read.
+    /// The directory that records the floor, and which segments could not be read.
     pub(super) notes: Option<Arc<dyn Disk>>,
+    pub(super) floor: Recorded,
+    pub(super) presence: Presence,
 }
 
 impl LogStore {
@@ -239,8 +245,9 @@ impl LogStore {
             UnreadableSegments::All => check.verify_from = 0,
         }
         let has_room = disk.room().is_ok_and(|room| room / 4 >= options.wal.segment_bytes);
-        let (wal, recovery) = wal::Wal::open(disk, options.wal.clone(), check)?;
+        let (wal, recovery) = wal::Wal::open(Arc::clone(&disk), options.wal.clone(), check)?;
         let mut store = Self {
+            presence: Presence::new(disk, *wal.sequences().end()),
             wal,
             options: options.wal.clone(),
             preallocation: options.preallocation,
@@ -260,6 +267,7 @@ impl LogStore {
             scrubbed: 0,
             compacted: false,
             notes: None,
+            floor: Recorded::default(),
         };
         let findings = LogFindings {
             entries: store.wal.last().index - store.wal.log_start().index,
@@ -270,6 +278,7 @@ impl LogStore {
                 wal::LogEnd::Closed | wal::LogEnd::Whole => None,
             },
             discarded: None,
+            lost_through: None,
         };
         // Otherwise the replica first decides whether its next snapshot needs that space.
         if has_room {
@@ -429,9 +438,17 @@ impl LogStore {
     /// disk is waited for elsewhere, begins to write what it can and returns what is done by now.
     ///
     /// # Errors
-    /// The write or the sync failed. Nothing is retried: what the disk holds is unknown, and the
-    /// server must stop.
+    /// The write or the sync failed, or the file was removed. Nothing is retried: what the disk
+    /// holds is unknown, and the server must stop.
     pub fn complete(&mut self) -> Result<Vec<Ticket>, LogError> {
+        let tickets = self.write()?;
+        if !tickets.is_empty() {
+            self.check_written_segments()?;
+        }
+        Ok(tickets)
+    }
+
+    fn write(&mut self) -> Result<Vec<Ticket>, LogError> {
         if let Some(fatal_error) = self.fatal_error.take() {
             return Err(fatal_error);
         }
@@ -508,6 +525,7 @@ impl LogStore {
     #[must_use]
     pub fn is_pending(&self) -> bool {
         match &self.flusher {
+            _ if self.is_removed() => false,
             Some(flusher) if flusher.is_busy() => flusher.is_done() || self.fatal_error.is_some(),
             _ => !self.staged.is_empty() || self.compacted || self.fatal_error.is_some(),
         }

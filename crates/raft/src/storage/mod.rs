@@ -8,7 +8,7 @@
 //! identity    two sectors: name, incarnation, this start, how far founding has come
 //! founding    the pairs that its cluster is founded with, once it agreed to them or was taken in
 //! founded-at  when this server founded its cluster, if it did
-//! stopped-at  how far the log was committed when the server last stopped as the only member
+//! stopped-at  the `Floor`: how far the log was committed when the server stopped or crashed
 //! log/        the write-ahead log
 //! boots       the latest start of each other server that was seen
 //! accused     only after another server took this directory for an older copy: who, and why
@@ -26,12 +26,12 @@
 
 mod atomic_file;
 mod attachments;
-mod clean_stop;
 mod compaction;
 mod damaged;
 mod data_dir;
 mod data_loss_marker;
 mod entry;
+mod floor;
 mod founded_at;
 mod hard_state;
 mod identity;
@@ -40,6 +40,7 @@ mod log_error;
 mod log_io;
 mod log_store;
 mod peer_epochs;
+mod presence;
 mod quarantine;
 mod quorum_loss;
 mod reserved_space;
@@ -66,6 +67,7 @@ pub use data_loss_marker::{
     SalvageLogError, read_data_loss_marker, salvage_log, write_data_loss_marker,
 };
 pub use entry::entry_kind;
+pub use floor::{Floor, FloorWrite};
 pub use hard_state::decode_hard_state;
 pub use identity::{BootId, Identity, IdentityError, Stage};
 pub use inspect::DataDirReport;

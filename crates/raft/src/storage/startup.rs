@@ -9,12 +9,12 @@
 //! While a large snapshot loads, another thread opens the log on the assumption that the snapshot
 //! is intact. If it is not, the log is opened again.
 
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 use std::thread;
 
 use super::attachments::AttachmentSettings;
-use super::clean_stop::committed_at_stop;
 use super::data_dir::{DataDir, DataDirError};
+use super::floor::Floor;
 use super::identity::{Identity, Stage};
 use super::log_store::{LogError, LogFindings, LogOptions, LogStore, Preallocation, SnapshotBasis};
 use super::snapshot_file::{SnapshotError, SnapshotHeader};
@@ -246,12 +246,30 @@ impl DataDir {
             options.wal.log_id = Some(log);
         }
         let noted = self.unreadable_segments()?;
-        let floor = options.wal.log_id.and_then(|log| committed_at_stop(&*self.notes(), log));
-        let (mut log, log_findings) =
-            match LogStore::open_with_floor(self.log_disk()?, &options, basis, &noted, floor) {
-                Err(error) if !noted.is_empty() => self.open_discarding(&options, basis, error)?,
-                log_findings => log_findings?,
-            };
+        let floor = options.wal.log_id.and_then(|log| Floor::read(&*self.notes(), log));
+        let disk = self.log_disk()?;
+        let open = |floor| match LogStore::open_with_floor(
+            Arc::clone(&disk),
+            &options,
+            basis,
+            &noted,
+            floor,
+        ) {
+            Err(error) if !noted.is_empty() => self.open_discarding(&options, basis, floor, error),
+            opened => Ok(opened?),
+        };
+        let (mut log, mut log_findings) = match (open(floor.map(Floor::index)), floor) {
+            // If only the floor reveals the loss, the node knows enough to vote safely.
+            (Err(DataDirError::LostHistory { .. }), Some(Floor::Replicated(_))) => open(None)?,
+            (opened, _) => opened?,
+        };
+        if let Some(Floor::Replicated(floor)) = floor.filter(|it| log.last().index < it.index()) {
+            // A vote in the floor's term may be lost too. That term had a leader, and no other
+            // candidate of that term has the floor's entry, so none gets a second vote.
+            log.restore_term(floor.term)?;
+            log_findings.lost_through = Some(floor.index);
+        }
+        log.floor = Arc::new(Mutex::new(floor));
         log.record_unreadable_segments_in(self.notes());
         Ok((log, log_findings))
     }
@@ -262,6 +280,7 @@ impl DataDir {
         &self,
         options: &LogOptions,
         basis: SnapshotBasis,
+        floor: Option<Index>,
         error: LogError,
     ) -> Result<(LogStore, LogFindings), DataDirError> {
         let (SnapshotBasis::Own(index) | SnapshotBasis::Received(index)) = basis else {
@@ -273,7 +292,7 @@ impl DataDir {
         let discarded = format!("{segment}: {damage}");
         let nothing = UnreadableSegments::Segments(Vec::new());
         let (mut log, mut log_findings) =
-            match LogStore::open(self.log_disk()?, options, basis, &nothing) {
+            match LogStore::open_with_floor(self.log_disk()?, options, basis, &nothing, floor) {
                 Ok(log_findings) => log_findings,
                 // It is damaged where no snapshot helps.
                 Err(_) => return Err(error.into()),

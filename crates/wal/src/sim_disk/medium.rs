@@ -4,10 +4,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::ops::Range;
 use std::sync::Arc;
+use std::time::Duration;
 
 use super::crash::{Crash, Fate, Pending};
 use super::fault::{Fault, Faults, Operation, OperationKind, error_of};
 use super::inode::Inode;
+use crate::disk::FileId;
 
 /// The most bytes that the files of one medium may keep in memory.
 pub(super) const CAPACITY_BYTES: Option<u64> =
@@ -187,6 +189,12 @@ impl Medium {
     pub(super) fn open(&mut self, id: DirectoryId, name: &str) -> io::Result<InodeId> {
         self.begin(OperationKind::Open, id, name)?;
         self.directory(id)?.names.get(name).copied().ok_or_else(not_found)
+    }
+
+    /// The lookup needs only the kernel's cache, so it counts as no operation and meets no fault.
+    pub(super) fn file_id(&mut self, id: DirectoryId, name: &str) -> io::Result<FileId> {
+        let InodeId(inode) = *self.directory(id)?.names.get(name).ok_or_else(not_found)?;
+        Ok(FileId { inode, created: Duration::ZERO })
     }
 
     pub(super) fn create(&mut self, id: DirectoryId, name: &str) -> io::Result<InodeId> {

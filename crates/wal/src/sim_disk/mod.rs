@@ -25,7 +25,7 @@ use std::io;
 use std::ops::Range;
 use std::sync::{Arc, Mutex, MutexGuard};
 
-use crate::disk::{DIRECT_ALIGNMENT, Disk, File, Lock};
+use crate::disk::{DIRECT_ALIGNMENT, Disk, File, FileId, Lock};
 use crate::sync::locked;
 
 pub use crash::{Crash, Fate, Pending};
@@ -235,6 +235,10 @@ impl Disk for SimDirectory {
     fn create(&self, name: &str) -> io::Result<Box<dyn File>> {
         let inode = self.medium()?.create(self.directory, name)?;
         Ok(self.file(inode))
+    }
+
+    fn file_id(&self, name: &str) -> io::Result<FileId> {
+        self.medium()?.file_id(self.directory, name)
     }
 
     fn rename(&self, from: &str, to: &str) -> io::Result<()> {

@@ -152,6 +152,15 @@ impl Server {
                 ),
             );
         }
+        if let Some(index) = recovered.log_findings.lost_through {
+            let text = format!(
+                "the log has lost its end: it stops at entry {}, but had reached entry {index}. \
+                 The server does not lead until a leader has sent those entries again; check its \
+                 disk. If no member has them, see `kvctl help recovery`",
+                recovered.state.last.index
+            );
+            self.warnings.warn_of_start("damage-at-start", text);
+        }
         let clock = clock_since(self.local.started.into_std());
         let running = RunningReplica::start(data_dir, cluster, recovered, &self.settings, clock)?;
         self.local.phase = Phase::Running(Box::new(running));

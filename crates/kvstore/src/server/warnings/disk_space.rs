@@ -31,8 +31,23 @@ pub(crate) fn no_space(local: &LocalMember) -> String {
     )
 }
 
-/// What is wrong with the disk's space at this moment, if anything.
+/// What to do if the log of the only voter was removed.
+pub(crate) fn removed_log(local: &LocalMember) -> Option<String> {
+    local.node().filter(|node| node.is_log_removed())?;
+    Some(format!(
+        "the log of {} in {} was removed, so it refuses all writes and has the only copy of the \
+         data in memory. Before you stop it, run `kvctl snapshot save FILE`; then restore that \
+         file",
+        local.me.id,
+        local.settings.data_path().display(),
+    ))
+}
+
+/// What is wrong with the disk at this moment, if anything.
 pub(super) fn disk_problem(local: &LocalMember) -> Option<String> {
+    if let Some(text) = removed_log(local) {
+        return Some(text);
+    }
     if local.node().is_some_and(is_disk_full) {
         return Some(no_space(local));
     }

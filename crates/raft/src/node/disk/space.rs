@@ -51,6 +51,8 @@ pub(in crate::node) struct SpaceState {
     /// For so many ticks this server lets others lead, since a majority had no space for its
     /// entries.
     yield_ticks_left: u32,
+    /// The log's files are gone, so no further entry can become durable.
+    is_log_removed: bool,
 }
 
 impl SpaceState {
@@ -136,6 +138,17 @@ impl Node {
     #[must_use]
     pub fn lacks_space(&self) -> bool {
         self.refused_proposal_bytes.is_some()
+    }
+
+    /// The log's files were removed: no append completes any more, and all proposals are refused.
+    pub(crate) fn on_log_removed(&mut self) {
+        self.space.is_log_removed = true;
+    }
+
+    /// Whether this server refuses all proposals, because the files of its log were removed.
+    #[must_use]
+    pub fn is_log_removed(&self) -> bool {
+        self.space.is_log_removed
     }
 
     /// A batch of so many bytes was refused for lack of disk space.

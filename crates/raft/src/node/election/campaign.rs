@@ -139,6 +139,10 @@ impl Node {
         if self.repair.is_damaged() {
             return Some(CampaignBlocker::Damaged(self.repair.count()));
         }
+        if let Some(floor) = self.unreached_floor() {
+            let lost = floor.index.0.saturating_sub(self.log.last().index.0);
+            return Some(CampaignBlocker::Damaged(lost.max(1)));
+        }
         self.is_blocked_by_disk().then_some(CampaignBlocker::SlowDisk)
     }
 
@@ -204,7 +208,7 @@ impl Node {
     }
 
     /// Whether this server is a majority by itself.
-    pub(in crate::node) fn is_singleton(&self) -> bool {
+    pub(crate) fn is_singleton(&self) -> bool {
         let me = self.config.me;
         self.membership.current().quorum().has(|voter| voter.member == me)
     }

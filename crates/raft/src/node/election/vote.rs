@@ -88,8 +88,19 @@ impl Node {
         if let Some(vote) = mine.vote.filter(|vote| campaign == mine.term && *vote != from) {
             return Some(VoteRefusal::VotedFor(vote.id));
         }
-        let behind = VoteRefusal::LogBehind { theirs: last, mine: self.log.last() };
-        (!last.is_up_to_date_with(self.log.last())).then_some(behind)
+        let mine = self.unreached_floor().unwrap_or(self.log.last());
+        (!last.is_up_to_date_with(mine)).then_some(VoteRefusal::LogBehind { theirs: last, mine })
+    }
+
+    /// This committed entry was durable here before the start. If the disk has lost it, this server
+    /// votes as if its log still ended there, and does not campaign until it has the entry again.
+    pub fn set_floor(&mut self, floor: Position) {
+        self.log.floor = floor;
+    }
+
+    /// The floor, while the log lacks it.
+    pub(in crate::node) fn unreached_floor(&self) -> Option<Position> {
+        Some(self.log.floor).filter(|floor| !self.log.last().is_up_to_date_with(*floor))
     }
 
     /// The leader that this server hears from: itself, or one whose message came within the
@@ -102,5 +113,30 @@ impl Node {
             }
             _ => None,
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::node::{
+        Boot, Config, Configuration, DurableState, Incarnation, Index, NodeId, Voter,
+    };
+
+    #[test]
+    fn a_log_below_its_floor_supports_only_candidates_that_reach_the_floor() {
+        let member = |id| Member { id: NodeId::new(id).unwrap(), incarnation: Incarnation(1) };
+        let voter = |id| Voter { member: member(id), address: format!("{id}:1") };
+        let voters = Configuration::new(["s1", "s2", "s3"].map(voter).into()).unwrap();
+        let config = Config::new(member("s1"), Boot(1));
+        let mut node = Node::restore(config, DurableState::new(voters), 1).unwrap();
+        assert_eq!(node.campaign_blocker(), None);
+
+        let at = |index, term| Position { index: Index(index), term: Term(term) };
+        node.set_floor(at(9, 3));
+        assert!(node.campaign_blocker().is_some());
+        let is_granted = |last| node.vote_refusal(member("s2"), Term(5), last).is_none();
+        let candidates = [at(8, 3), at(12, 2), at(9, 3), at(10, 4)];
+        assert_eq!(candidates.map(is_granted), [false, false, true, true]);
     }
 }

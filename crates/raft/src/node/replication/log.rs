@@ -23,6 +23,8 @@ pub(in crate::node) struct Log {
     window: VecDeque<Entries>,
     /// What the window's entries count for.
     window_bytes: u64,
+    /// A committed entry that this log had before the start. It may have lost that entry since.
+    pub(in crate::node) floor: Position,
 }
 
 impl Log {
@@ -35,7 +37,8 @@ impl Log {
     ) -> Self {
         let window_bytes = recent.iter().map(Entry::bytes).sum();
         let window = Some(Entries::from(recent)).filter(|recent| !recent.is_empty());
-        Self { start, runs, last, window: window.into_iter().collect(), window_bytes }
+        let (window, floor) = (window.into_iter().collect(), Position::default());
+        Self { start, runs, last, window, window_bytes, floor }
     }
 
     /// Whether the invariants hold, for a log that comes from outside; says what is wrong.
@@ -201,7 +204,8 @@ impl Log {
 
     /// Drops everything. The log goes on after `position`.
     pub(in crate::node) fn reset(&mut self, position: Position) {
-        *self = Self::restore(position, Vec::new(), position, Vec::new());
+        *self =
+            Self { floor: self.floor, ..Self::restore(position, Vec::new(), position, Vec::new()) };
     }
 
     /// Entries from `from` to `to` as far as `bytes_max` allows, at least one. `None` when the

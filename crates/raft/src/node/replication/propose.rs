@@ -41,6 +41,12 @@ pub enum ProposeError {
         /// What there is.
         free_bytes: u64,
     },
+    /// The files of the only voter's log were removed while it ran.
+    #[error(
+        "the server's log or data directory was removed, so it refuses all writes and has the only \
+         copy of the data in memory; do not stop it before you have saved a snapshot"
+    )]
+    LogRemoved,
     /// So much is waiting to be committed that this batch does not fit beside it.
     #[error("overloaded: too many uncommitted bytes: {bytes} (limit {bytes_max})")]
     Overloaded {
@@ -143,6 +149,7 @@ impl Node {
             return Err(ProposeError::NotLeader { leader: self.leader() });
         };
         match &leader.transfer {
+            _ if self.is_log_removed() => Err(ProposeError::LogRemoved),
             Some(transfer) => Err(ProposeError::Transferring { to: transfer.to() }),
             None => Ok(()),
         }

@@ -6,9 +6,9 @@ use std::sync::Arc;
 use wal::{Disk, Health, Inspector, OpenError, Plan};
 
 use super::super::attachments::Attachments;
-use super::super::clean_stop::committed_at_stop;
 use super::super::damaged::ReadBack;
 use super::super::data_dir::{DataDirError, LOG, SNAPSHOTS};
+use super::super::floor::Floor;
 use super::super::log_io::LogIo;
 use super::super::log_store::{LogError, LogOptions, LogStore, Preallocation, SnapshotBasis};
 use super::super::peer_epochs::PeerEpochs;
@@ -201,8 +201,8 @@ impl RecoverySource<'_> {
                     surviving.position
                 ));
             }
-            let committed = committed_at_stop(self.active_dir.as_ref(), log.wal.log_id());
-            if let Some(committed) = committed.filter(|it| *it > last.index) {
+            let floor = Floor::read(self.active_dir.as_ref(), log.wal.log_id());
+            if let Some(committed) = floor.map(Floor::index).filter(|it| *it > last.index) {
                 surviving.losses.push(format!(
                     "the log ends at entry {}, but it had reached entry {committed} when the \
                      server stopped",

@@ -1,0 +1,90 @@
+//! Checks that the log on the disk stays what this server has written: its end, its files and their
+//! contents. The owner of the replica sets the pace.
+
+use super::job::JobKind;
+use super::{Completion, Fatal, Replica};
+use crate::node::Position;
+use crate::state_machine::StateMachine;
+use crate::storage::{Floor, FloorWrite, LogError};
+
+impl<M: StateMachine> Replica<M> {
+    /// Checks that the log's files exist, and returns the write that raises the [`Floor`] if the
+    /// log has grown. Call it about once a second, and run the write on any thread.
+    ///
+    /// # Errors
+    /// The log was removed, and the cluster has other voters: the replica must stop.
+    pub fn check_log(&mut self) -> Result<Option<FloorWrite>, Fatal> {
+        self.check_running()?;
+        if let Err(error) = self.log.check_all_segments() {
+            self.on_log_error(error).inspect_err(|error| self.fail(error))?;
+            return Ok(None);
+        }
+        Ok(self.floor_write().filter(FloorWrite::is_due))
+    }
+
+    fn floor_write(&self) -> Option<FloorWrite> {
+        let index = self.node.commit().min(self.node.durable());
+        self.log.floor_write(match self.node.is_singleton() {
+            true => Floor::OnlyCopy(index),
+            false => Floor::Replicated(Position { index, term: self.node.term_at(index)? }),
+        })
+    }
+
+    /// An error of the log stops the replica, unless the log of the only voter was removed. That
+    /// server has the only copy of the data in its memory, so it continues to serve reads.
+    #[cold]
+    pub(super) fn on_log_error(&mut self, error: LogError) -> Result<(), Fatal> {
+        if !self.node.is_singleton() || self.log.check_all_segments().is_ok() {
+            return Err(error.into());
+        }
+        self.node.on_log_removed();
+        let durable = self.node.durable();
+        while let Some((.., token)) = self.proposed.pop_back_if(|(_, index, _)| *index > durable) {
+            self.completions.push(Completion::Unknown(token));
+        }
+        Ok(())
+    }
+
+    /// After a removal, the path of the data directory may belong to another server.
+    pub(super) fn drop_disk_jobs_if_removed(&mut self) {
+        use JobKind::{Drop, DropCommand, RunCommand};
+        if self.log.is_removed() {
+            self.snapshots.jobs.retain(|it| matches!(it, RunCommand(_) | DropCommand(_) | Drop(_)));
+        }
+    }
+
+    /// The next full segment of the log to be read again, so that damage is found while others
+    /// still have what it took. It may run on any thread. `None` when all were read; the next
+    /// call begins with the oldest.
+    pub fn scrub(&mut self) -> Option<wal::Scrub> {
+        self.log.scrub()
+    }
+
+    /// Takes the outcome of a [`scrub`](Self::scrub); what was found to be damaged is asked of
+    /// the others.
+    ///
+    /// # Errors
+    /// More than payloads is damaged, or the segment could not be read: the replica must stop.
+    pub fn on_scrubbed(&mut self, scrubbed: wal::Scrubbed) -> Result<(), Fatal> {
+        self.check_running()?;
+        if self.log.is_removed() {
+            return Ok(());
+        }
+        match self.log.finish_scrub(scrubbed) {
+            Ok(lost) => self.node.on_corrupt_entries(&lost),
+            Err(error) => self.on_log_error(error).inspect_err(|error| self.fail(error))?,
+        }
+        Ok(())
+    }
+
+    /// Stops, closing the log so that the next start can tell that nothing was lost.
+    ///
+    /// # Errors
+    /// The disk failed, or the log was removed.
+    pub fn close(mut self) -> Result<(), LogError> {
+        self.snapshots.stop();
+        self.log.check_all_segments()?;
+        self.floor_write().into_iter().for_each(FloorWrite::run_at_stop);
+        self.log.close()
+    }
+}
