@@ -23,6 +23,7 @@ use crate::check::leases::{Case, LeaseTimes};
 use crate::check::levels::Levels;
 use crate::check::locks::Tokens;
 use crate::check::log_matching::LogMatching;
+use crate::check::lost_log::LostLogs;
 use crate::check::past::Past;
 use crate::check::progress::Progress;
 use crate::check::quota::QuotaChecks;
@@ -63,6 +64,7 @@ pub(super) struct Checks {
     progress: Progress,
     durability: Durability,
     damage: Damage,
+    pub(super) lost_logs: LostLogs,
     reads: Reads,
     pub(super) refusals: Refusals,
     pub(super) forwarding: Forwarding,
@@ -117,6 +119,7 @@ impl Checks {
         self.configurations.on_started(node);
         self.reservations.on_started(node);
         self.damage.on_started(member, node);
+        switches.judge(self.lost_logs.on_started(member, node))?;
         switches.judge(self.durable_prefix.on_started(member, node, &self.committed))
     }
 
@@ -156,6 +159,7 @@ impl Checks {
         switches.judge(self.acknowledgements.on_seen(node))?;
         switches.judge(self.retirement.on_seen(node))?;
         self.damage.on_seen(member, node);
+        switches.judge(self.lost_logs.on_seen(member, node))?;
         let Some(machine) = process.driver.replica().machine() else { return Ok(()) };
         let Recording { commands, images, is_restored, slow_commands } = machine.take_recording();
         self.retention.slow_commands += slow_commands;
@@ -236,6 +240,7 @@ impl Checks {
         self.acknowledgements.on_said(*from, *term, message);
         self.switches.judge(self.transfers.on_spoken(*from, *to, message))?;
         self.switches.judge(self.damage.on_spoken(*from, message, node))?;
+        self.switches.judge(self.lost_logs.on_spoken((*from, *to), *term, message))?;
         let result = match message {
             Message::VoteGranted => self.progress.on_vote(*from, *term, *to),
             // Its own vote is told with the request for those of others.

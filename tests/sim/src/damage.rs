@@ -3,12 +3,13 @@
 //!
 //! No log can tell the loss of its very last write from a write that a power cut tore. So harm
 //! comes to what a later, intact batch says was synced before it; and where the end itself is lost,
-//! only to entries that most others hold, since a server that has forgotten them may vote for one
-//! that never had them.
+//! only to entries that the server's floor covers or that most others hold, since a server that has
+//! forgotten them may vote for one that never had them.
 
 use std::ops::{ControlFlow, Range};
 
-use raft::node::{Configuration, Index, Member};
+use raft::node::{Configuration, Index, Member, Position};
+use raft::storage::Floor;
 use wal::sim_disk::{Fate, SimDisk};
 use wal::{Inspector, Item, Record};
 
@@ -17,6 +18,7 @@ use crate::check::Broken;
 use super::agenda::SECOND;
 use super::budget::{Part, Scar};
 use super::happening::Happening;
+use super::log_checks::durable_floor;
 use super::plan::FaultKind;
 use super::rng::RandomExt;
 use super::server::number_of;
@@ -26,7 +28,7 @@ use super::world::World;
 const SCRUB_EVERY: u64 = SECOND;
 
 /// A stretch of a file.
-type Stretch = (String, Range<u64>);
+pub(super) type Stretch = (String, Range<u64>);
 
 /// What of a log may be harmed.
 #[derive(Default)]
@@ -91,8 +93,8 @@ fn harmable(disk: &SimDisk) -> Option<Harmable> {
 }
 
 /// A batch of entries alone at the end of a log.
-struct LastBatch {
-    stretch: Stretch,
+pub(super) struct LastBatch {
+    pub(super) stretch: Stretch,
     first: Index,
     claims_synced: bool,
 }
@@ -111,7 +113,7 @@ fn stays_evident(scar: &Scar, (kept, lost): (&[LastBatch], &[LastBatch])) -> boo
 
 /// The batches at the end of the log on a disk that hold nothing but entries. What else there is, a
 /// vote for example, no cluster can bear to lose.
-fn last_batches(disk: &SimDisk) -> Option<Vec<LastBatch>> {
+pub(super) fn last_batches(disk: &SimDisk) -> Option<Vec<LastBatch>> {
     let durable = disk.fork();
     durable.crash_with(|_| Fate::Lose);
     let inspector = Inspector::open(durable.disk().subdirectory("log").ok()?).ok()?;
@@ -138,7 +140,14 @@ fn last_batches(disk: &SimDisk) -> Option<Vec<LastBatch>> {
 impl World {
     /// The power goes, and with it some of the last writes to the log, although they were synced.
     /// False if the cluster could not bear that.
-    pub(super) fn lose_the_end(&mut self, server: usize) -> bool {
+    pub(super) fn lose_the_end(&mut self, server: usize) -> Result<bool, Broken> {
+        if self.rng.fault(FaultKind::LostEnd).permille(500) {
+            self.check_log(server)?;
+        }
+        Ok(self.zero_last_batches(server))
+    }
+
+    fn zero_last_batches(&mut self, server: usize) -> bool {
         let Some(last) = self.lost_without_harm(server) else { return false };
         let batches = last_batches(&self.servers[server].disk).unwrap_or_default();
         let Some(node) = self.servers[server].node() else { return false };
@@ -155,6 +164,12 @@ impl World {
         if batches[kept].first <= configured_at {
             return false;
         }
+        let floor = match durable_floor(&self.servers[server].disk) {
+            Some(Floor::Replicated(floor)) => floor,
+            // The server would refuse to start.
+            Some(Floor::OnlyCopy(floor)) if floor >= batches[kept].first => return false,
+            _ => Position::default(),
+        };
         let scars = self.budget.scars(self.servers[server].member());
         if !scars.iter().all(|scar| stays_evident(scar, batches.split_at(kept))) {
             return false;
@@ -170,13 +185,14 @@ impl World {
         let (member, first) = (it.member(), batches[kept].first);
         self.budget.lack(member, last);
         self.checks.on_end_lost(member, last);
+        self.checks.lost_logs.on_end_lost(member, floor);
         let now = self.now();
         self.trace.tell(now, || format!("s{} has lost {first} to {last}", server + 1));
         true
     }
 
     /// Where a server's log ends, if the cluster can bear that it forgets entries at its end: all
-    /// of them are committed, and a majority holds them without it.
+    /// of them are committed, and its floor covers them or a majority holds them without it.
     fn lost_without_harm(&self, server: usize) -> Option<Index> {
         let node = self.servers[server].node()?;
         let last = node.last();
@@ -193,8 +209,11 @@ impl World {
                 })
         };
         let is_held = |it: &Configuration| it.quorum().has(|voter| holds(voter.member));
-        let can_be_borne =
-            is_settled && self.may_harm(server) && self.budget.in_force().all(is_held);
+        let is_covered =
+            || durable_floor(&self.servers[server].disk) == Some(Floor::Replicated(last));
+        let can_be_borne = is_settled
+            && self.may_harm(server)
+            && (self.budget.in_force().all(is_held) || is_covered());
         can_be_borne.then_some(last.index)
     }
 

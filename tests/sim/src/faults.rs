@@ -87,7 +87,8 @@ impl World {
                 return Ok(has_changed);
             }
             FaultKind::MisdirectedWrite => return Ok(self.misdirect(server)),
-            FaultKind::LostEnd => return Ok(self.lose_the_end(server)),
+            FaultKind::LostEnd => return self.lose_the_end(server),
+            FaultKind::RemovedLog => return Ok(self.remove_log(server)),
             FaultKind::Kill | FaultKind::Pause | FaultKind::FsyncError => return Ok(false),
         }
         Ok(true)

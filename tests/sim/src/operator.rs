@@ -52,6 +52,7 @@ impl World {
     /// Brings back what cannot come back by itself, and has what was lost replaced.
     pub(super) fn look_after(&mut self) -> Result<(), Broken> {
         self.plan_in(LOOK_EVERY, Happening::Look);
+        (0..self.servers.len()).try_for_each(|server| self.check_log(server))?;
         self.settle_budget();
         self.set_replacements()?;
         if self.has_no_faults {

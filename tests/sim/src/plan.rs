@@ -236,11 +236,13 @@ pub enum FaultKind {
     LeaderIsolation,
     /// With its power a machine loses the end of its log, which its disk had called durable.
     LostEnd,
+    /// The files of a log are removed while its server runs.
+    RemovedLog,
 }
 
 impl FaultKind {
     /// All of them.
-    pub const ALL: [FaultKind; 17] = [
+    pub const ALL: [FaultKind; 18] = [
         FaultKind::Kill,
         FaultKind::Pause,
         FaultKind::Partition,
@@ -258,6 +260,7 @@ impl FaultKind {
         FaultKind::RestartAll,
         FaultKind::LeaderIsolation,
         FaultKind::LostEnd,
+        FaultKind::RemovedLog,
     ];
 
     /// Its name in reports and on the command line.
@@ -280,6 +283,7 @@ impl FaultKind {
             FaultKind::RestartAll => "restart_all",
             FaultKind::LeaderIsolation => "coup",
             FaultKind::LostEnd => "lost_end",
+            FaultKind::RemovedLog => "removed_log",
         }
     }
 }
@@ -384,6 +388,8 @@ impl Plan {
         plan.values = super::stored_values::draw_options(rng);
         super::maintenance::plan_holds(&mut plan, rng);
         super::tenant::plan_tenant(&mut plan, rng);
+        plan.faults.every[FaultKind::RemovedLog as usize] =
+            rng.pick(&[None, None, None, Some(10 * SECOND)]);
         plan.turn_off(allowed);
         plan
     }

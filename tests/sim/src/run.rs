@@ -147,6 +147,7 @@ fn run_world(script: &Script, switches: Switches, watch: Watch) -> (Result<(), B
         world.live()?;
         world.checks.check_standalone_store(script.seed)?;
         world.checks.check_mismatch(script.seed)?;
+        world.checks.check_only_voter(script.seed)?;
         world.checks.check_full_disk(script.seed)
     }));
     let result = result.unwrap_or_else(|panic| {

@@ -18,6 +18,7 @@ pub(crate) mod leases;
 pub(crate) mod levels;
 pub(crate) mod locks;
 pub mod log_matching;
+pub(crate) mod lost_log;
 pub(crate) mod past;
 pub mod progress;
 pub(crate) mod quota;
@@ -36,7 +37,7 @@ use std::fmt;
 use model::Mismatch;
 
 /// The names of all invariants.
-pub const INVARIANTS: [&str; 99] = [
+pub const INVARIANTS: [&str; 102] = [
     "a checkpoint keeps the TTL",
     "a command has the model's verdict",
     "a contender gets its lock",
@@ -108,6 +109,9 @@ pub const INVARIANTS: [&str; 99] = [
     "linearizability",
     "liveness",
     "log matching",
+    lost_log::FLOOR_IS_TRUE,
+    lost_log::LOSS_IS_NOTICED,
+    lost_log::REMOVAL_IS_NOTICED,
     "match index within the durable prefix",
     "monotonic progress",
     "no command above a member's level",
