@@ -180,9 +180,43 @@ fn a_mismatch_without_a_majority_is_reported_however_often_members_compare() {
 fn both_sides_of_a_dispute_refuse_until_the_third_voter_decides() {
     let (mut cluster, [altered, intact, third]) = in_dispute(started(3, ""));
     [&altered, &intact].into_iter().for_each(|id| assert_refuses(&cluster, id));
+    cluster.sh("kvctl get key --timeout 3s").expect_text(3, DIFFERS);
+    cluster.sh("kvctl health").expect_code(3).expect_output("has data that differs");
+    cluster.sh(&format!("kvctl member replace {third} s4")).expect_text(6, "cannot add a member");
     cluster.start(&third);
     wait_for_original_value(&cluster, &intact);
     cluster.server(&intact).events().wait_for_event("mismatch-resolved", LIMIT);
+    assert_refuses(&cluster, &altered);
+}
+
+#[test]
+fn an_outvoted_member_does_not_dispute_a_right_one() {
+    let (mut cluster, altered) = with_altered_follower("compare_every = \"1s\"");
+    wait_for_metric(&cluster, &altered, "kvctl_state_mismatch", |it| it == 1);
+    let others = Vec::from_iter(IDS.into_iter().filter(|id| *id != altered));
+    wait_for_original_value(&cluster, others[1]);
+    cluster.server_mut(others[0]).kill();
+    // Each round needs a comparison that has begun after the previous one was judged.
+    for _ in 0..3 {
+        cluster.kvctl(&["set", "other", "1"]).expect_code(0);
+        let applied =
+            Gateway::of(cluster.server(others[1])).call("/v3/maintenance/status", &json!({}));
+        let index: u64 = applied["raftIndex"].as_str().unwrap().parse().unwrap();
+        wait_for_metric(&cluster, &altered, "kvctl_state_compared_index", |it| it >= index);
+    }
+    wait_for_original_value(&cluster, others[1]);
+}
+
+#[test]
+fn a_change_of_address_decides_no_dispute() {
+    let (mut cluster, [altered, intact, third]) = in_dispute(started(3, ""));
+    cluster.server_mut(&intact).stop();
+    cluster.relocate(&[&intact]);
+    cluster.start(&intact);
+    cluster.start(&third);
+    wait_for_original_value(&cluster, &intact);
+    let lines = cluster.server(&altered).events().lines();
+    assert!(!lines.iter().any(|line| line.contains("mismatch-resolved")), "{lines:?}");
     assert_refuses(&cluster, &altered);
 }
 

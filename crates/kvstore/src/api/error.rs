@@ -370,6 +370,7 @@ impl From<ClientError> for Error {
             return cause.into();
         }
         let kind = match &error {
+            ClientError::Refused { code: ErrorCode::NoLeader, .. } => ErrorKind::NoLeader,
             ClientError::Refused { .. }
             | ClientError::StoreRefused(_)
             | ClientError::Unwelcome { .. }

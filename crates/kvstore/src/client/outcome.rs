@@ -16,6 +16,7 @@ use crate::wire::auth::{AuthFailure, AuthResponse};
 use crate::wire::frame::{Frame, Kind, Message};
 use crate::wire::request::Request;
 use crate::wire::response::ErrorReply;
+use crate::wire::response::ServerRole;
 use crate::wire::snapshot::ExportRequest;
 use crate::wire::{Consistency, ErrorCode, RequestOutcome, Response};
 use std::time::Duration;
@@ -155,6 +156,14 @@ impl Call<'_> {
         };
         if !self.kind.is_repeatable() && error.outcome == RequestOutcome::Unknown {
             return Retry::Stop(CallResult::Failed(refused));
+        }
+        // If the leader itself is not ready, its reason explains more than a search for the leader.
+        let is_leader = error.server.is_some_and(|server| server.role == ServerRole::Leader);
+        if error.code == ErrorCode::NotReady && is_leader {
+            let (text, server) = (attempts.why.clone(), pooled.server());
+            let refusal =
+                ClientError::Refused { code: ErrorCode::NoLeader, text, server, leader: None };
+            attempts.refusal = Some(Box::new(refusal));
         }
         match error.code {
             ErrorCode::NotLeader if self.inner.options.redirect == Redirect::Never => {

@@ -2,24 +2,24 @@
 //!
 //! ```text
 //! index 4711
-//! differs-from s2 7390125518
-//! voter s1 1902274305
-//! voter s2 7390125518
+//! differs-from s2
+//! voter s1
+//! voter s2
 //! checksum 5d41402a
 //! ```
 //!
-//! A member is an ID and an incarnation. Only a dispute lists voters. The checksum is the CRC-32 of
-//! the lines before it.
+//! Only a dispute lists voters. The checksum is the CRC-32 of the lines before it.
 
-use raft::node::{Incarnation, Index, Member, NodeId};
+use std::collections::BTreeSet;
 
-use super::verdict::Mismatch;
+use raft::node::{Index, NodeId};
+
+use super::verdict::{Mismatch, Verdict};
 
 impl Mismatch {
     pub(super) fn to_note(&self) -> String {
-        let line = |name, it: &Member| format!("{name} {} {}\n", it.id, it.incarnation.0);
-        let others = self.others.iter().map(|member| line("differs-from", member));
-        let voters = self.jury.iter().flatten().map(|member| line("voter", member));
+        let others = self.others.iter().map(|id| format!("differs-from {id}\n"));
+        let voters = self.jury().into_iter().flatten().map(|id| format!("voter {id}\n"));
         let text = format!("index {}\n{}", self.index.0, String::from_iter(others.chain(voters)));
         format!("{text}checksum {:08x}\n", crc32fast::hash(text.as_bytes()))
     }
@@ -31,38 +31,27 @@ impl Mismatch {
 }
 
 fn parse(note: &str) -> Option<Mismatch> {
-    let member = |id, incarnation: &str| {
-        Some(Member {
-            id: NodeId::new(id).ok()?,
-            incarnation: Incarnation(incarnation.parse().ok()?),
-        })
-    };
-    let mut mismatch = Mismatch::default();
-    for line in note.lines() {
-        match Vec::from_iter(line.split(' '))[..] {
-            ["index", index] => mismatch.index = Index(index.parse().ok()?),
-            ["differs-from", id, number] => _ = mismatch.others.insert(member(id, number)?),
-            ["voter", id, number] => {
-                mismatch.jury.get_or_insert_default().insert(member(id, number)?);
-            }
-            _ => {}
-        }
-    }
-    Some(mismatch)
+    let values = |name| note.lines().filter_map(move |line| line.strip_prefix(name));
+    let ids = |name| values(name).map(|id| NodeId::new(id).ok()).collect::<Option<BTreeSet<_>>>();
+    let jury = ids("voter ")?;
+    Some(Mismatch {
+        index: Index(values("index ").next()?.parse().ok()?),
+        others: ids("differs-from ")?,
+        verdict: if jury.is_empty() { Verdict::Outvoted } else { Verdict::Disputed { jury } },
+    })
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    const NOTE: &str = "index 9\ndiffers-from s2 22\nvoter s1 11\nvoter s2 22\nchecksum dbbd676a\n";
+    const NOTE: &str = "index 9\ndiffers-from s2\nvoter s1\nvoter s2\nchecksum 8641cace\n";
 
     #[test]
     fn a_note_keeps_its_format() {
-        let member = |id, it| Member { id: NodeId::new(id).unwrap(), incarnation: Incarnation(it) };
-        let (first, second) = (member("s1", 11), member("s2", 22));
-        let jury = Some([first, second].into());
-        let mismatch = Mismatch { index: Index(9), others: [second].into(), jury };
+        let [first, second] = ["s1", "s2"].map(|id| NodeId::new(id).unwrap());
+        let verdict = Verdict::Disputed { jury: [first, second].into() };
+        let mismatch = Mismatch { index: Index(9), others: [second].into(), verdict };
         assert_eq!(mismatch.to_note(), NOTE);
         assert_eq!(Mismatch::from_note(NOTE), mismatch);
     }

@@ -1,13 +1,13 @@
 //! When to compare, which digests have arrived, and whether this server is quarantined.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use raft::node::{Index, Member, Node, RoleName};
+use raft::node::{Index, Member, Node, NodeId, RoleName};
 use raft::replica::Replica;
 use raft::storage::{DataDir, DataDirError};
 
-use super::verdict::{Mismatch, Tally, is_leaving};
+use super::verdict::{Mismatch, Tally, Verdict, is_leaving};
 use crate::leader::maintenance::{UNAWAITED_TRANSFER, has_applied_own_term};
 use crate::machine::observed::Machine;
 use crate::store::{FeatureLevel, Store};
@@ -27,8 +27,9 @@ const DIGEST_TIME_MAX: Duration = Duration::from_secs(15);
 /// member that lags needs the time to reach its index.
 const WANTED_RETRY: Duration = Duration::from_secs(15);
 
-/// A member waits this long for the digests that are missing.
-const RESULTS_TIMEOUT: Duration = Duration::from_secs(10);
+/// A member waits this long for the digests that are missing, and as long again as its own digest
+/// took. It may be serving wrong data meanwhile, and a late digest still ends a dispute.
+const RESULTS_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// This server's part in the comparisons. Times are readings of the server's monotonic clock.
 ///
@@ -40,8 +41,11 @@ pub struct Comparison {
     /// The comparison for which this server has its own digest.
     open: Option<Round>,
     /// The latest index and digest of each member that is not in that comparison.
-    early: BTreeMap<Member, (Index, u64)>,
+    early: BTreeMap<NodeId, (Index, u64)>,
     digest_time: Duration,
+    /// The digest of an outvoted server, and whether a majority has decided its comparison. Until
+    /// then it is not sent, because it would dispute a right digest while a third voter is down.
+    withheld: Option<(DigestMessage, bool)>,
     /// The index of the last comparison with another member since the start.
     compared: Option<Index>,
     mismatch: Option<Mismatch>,
@@ -59,7 +63,7 @@ pub struct Comparison {
 #[derive(Debug)]
 struct Round {
     index: Index,
-    digests: BTreeMap<Member, u64>,
+    digests: BTreeMap<NodeId, u64>,
     deadline: Duration,
     /// The number of digests when it last had a verdict.
     judged_count: usize,
@@ -71,6 +75,10 @@ type Send<'a> = &'a mut dyn FnMut(Member, DigestMessage) -> bool;
 fn broadcast(node: &Node, message: DigestMessage, send: Send<'_>) {
     let others = node.configuration().members().filter(|member| *member != node.me());
     others.for_each(|member| _ = send(member, message));
+}
+
+fn is_listed(node: &Node, id: NodeId) -> bool {
+    node.configuration().members().any(|member| member.id == id)
 }
 
 fn keep_image_at(replica: &mut Replica<Machine>, index: Index) {
@@ -101,29 +109,40 @@ impl Comparison {
         from: Member,
         message: DigestMessage,
     ) {
-        let is_member = |member| replica.node().configuration().contains(member);
         match message {
-            _ if !is_member(from) => {}
+            _ if !replica.node().configuration().contains(from) => {}
             DigestMessage::Wanted => self.is_wanted = true,
             DigestMessage::Compute { index } => keep_image_at(replica, Index(index)),
             DigestMessage::Computed { index, digest } => match &mut self.open {
-                Some(round) if round.index.0 == index => drop(round.digests.insert(from, digest)),
+                Some(round) if round.index.0 == index => {
+                    round.digests.insert(from.id, digest);
+                }
                 _ => {
-                    self.early.retain(|member, _| is_member(*member));
-                    self.early.insert(from, (Index(index), digest));
+                    self.early.retain(|id, _| is_listed(replica.node(), *id));
+                    self.early.insert(from.id, (Index(index), digest));
                 }
             },
         }
     }
 
-    /// Requests or starts a comparison if one is due. Returns a store whose digest the caller must
-    /// pass to [`on_computed`](Self::on_computed).
+    /// Requests or starts a comparison if one is due, and hands over the leadership of a server that
+    /// has lost one. Returns a store whose digest the caller must pass to
+    /// [`on_computed`](Self::on_computed).
     pub fn poll(
         &mut self,
         replica: &mut Replica<Machine>,
         now: Duration,
         send: Send<'_>,
     ) -> Option<Box<Store>> {
+        let (node, me) = (replica.node(), replica.node().me().id);
+        if let Some((message, _)) = self.withheld.take_if(|(_, is_decided)| *is_decided) {
+            broadcast(node, message, send);
+        }
+        // In an open dispute, no other voter could lead in this server's place.
+        let is_replaced = self.mismatch.is_some() && is_leaving(me, node.configuration());
+        if (self.is_outvoted() || is_replaced) && node.role() == RoleName::Leader {
+            replica.transfer_to_any(UNAWAITED_TRANSFER);
+        }
         // Members that run an earlier release do not know the messages.
         replica.machine().filter(|machine| machine.store().level() >= FeatureLevel::LARGE)?;
         if has_applied_own_term(replica.node()) {
@@ -138,8 +157,7 @@ impl Comparison {
 
     /// A server requests a comparison after its start, and repeatedly during a dispute.
     fn request_if_due(&mut self, node: &Node, now: Duration, send: Send<'_>) {
-        let is_disputed = self.mismatch.as_ref().is_some_and(|it| !it.is_outvoted());
-        if (self.compared.is_none() || is_disputed)
+        if (self.compared.is_none() || self.jury().is_some())
             && self.open.as_ref().is_none_or(|round| round.deadline <= now)
             && self.requested_at.is_none_or(|at| at + WANTED_RETRY <= now)
             && let Some(leader) = node.last_leading_member()
@@ -177,32 +195,33 @@ impl Comparison {
         send: Send<'_>,
     ) {
         let early = std::mem::take(&mut self.early).into_iter().filter(|(_, it)| it.0 == index);
-        let digests =
-            early.map(|(member, it)| (member, it.1)).chain([(node.me(), digest)]).collect();
-        let deadline = now + RESULTS_TIMEOUT + 4 * took;
+        let digests = early.map(|(id, it)| (id, it.1)).chain([(node.me().id, digest)]).collect();
+        let deadline = now + RESULTS_TIMEOUT + took;
         self.open = Some(Round { index, digests, deadline, judged_count: 0 });
         self.digest_time = took.min(DIGEST_TIME_MAX);
-        broadcast(node, DigestMessage::Computed { index: index.0, digest }, send);
+        let message = DigestMessage::Computed { index: index.0, digest };
+        self.withheld = self.is_outvoted().then_some((message, false));
+        if self.withheld.is_none() {
+            broadcast(node, message, send);
+        }
     }
 
     /// Begins or ends the quarantine, and returns the digests if they say something new. Call
     /// [`save`](Self::save) next, and give the replica a turn.
     pub fn conclude(&mut self, replica: &mut Replica<Machine>, now: Duration) -> Option<Tally> {
         let node = replica.node();
-        let (me, members) = (node.me(), node.configuration());
+        let (me, members) = (node.me().id, node.configuration());
         let tally = self.take_tally(node, now);
         if let Some(tally) = &tally {
             self.mismatch = tally.judge((me, members), self.mismatch.as_ref());
             self.has_agreed |= self.mismatch.is_none();
             self.compared = Some(tally.index);
+            if let Some((_, is_decided)) = &mut self.withheld {
+                *is_decided = tally.majority().is_some();
+            }
         }
         if node.configuration_index() <= node.commit() {
-            self.mismatch.take_if(|mismatch| mismatch.is_overruled((me, members)));
-        }
-        // In an open dispute, no other voter could lead in this server's place.
-        let has_lost = self.is_outvoted() || self.mismatch.is_some() && is_leaving(me, members);
-        if has_lost && node.role() == RoleName::Leader {
-            replica.transfer_to_any(UNAWAITED_TRANSFER);
+            self.mismatch.take_if(|mismatch| mismatch.is_chosen((me, members)));
         }
         replica.set_quarantined(self.mismatch.is_some());
         tally
@@ -211,14 +230,12 @@ impl Comparison {
     /// Without a majority, there is no tally until all digests have arrived or are overdue.
     fn take_tally(&mut self, node: &Node, now: Duration) -> Option<Tally> {
         let (mut round, members) = (self.open.take()?, node.configuration());
-        round.digests.retain(|member, _| members.contains(*member));
-        let first_voters = self.mismatch.as_ref().and_then(|it| it.jury.as_ref());
-        let voters = members.voting().map(|voter| voter.member);
-        let jury = voters.filter(|it| first_voters.is_none_or(|first| first.contains(it)));
-        let tally =
-            Tally { index: round.index, digests: round.digests.clone(), jury: jury.collect() };
-        let (count, is_complete) =
-            (round.digests.len(), round.digests.len() == members.members().count());
+        round.digests.retain(|id, _| is_listed(node, *id));
+        let voters = members.voting().map(|voter| voter.member.id);
+        let jury = voters.filter(|id| self.jury().is_none_or(|jury| jury.contains(id))).collect();
+        let tally = Tally { index: round.index, digests: round.digests.clone(), jury };
+        let count = round.digests.len();
+        let is_complete = members.members().all(|member| round.digests.contains_key(&member.id));
         let is_news = (is_complete || round.deadline <= now || tally.majority().is_some())
             && std::mem::replace(&mut round.judged_count, count) != count;
         // A digest that arrives after the deadline still counts, until the next comparison.
@@ -240,7 +257,19 @@ impl Comparison {
     }
 
     fn is_outvoted(&self) -> bool {
-        self.mismatch.as_ref().is_some_and(Mismatch::is_outvoted)
+        self.mismatch.as_ref().is_some_and(|mismatch| mismatch.verdict == Verdict::Outvoted)
+    }
+
+    fn jury(&self) -> Option<&BTreeSet<NodeId>> {
+        self.mismatch.as_ref()?.jury()
+    }
+
+    /// Whether this server is in a dispute that replacing `replaced` does not help to end. It would
+    /// send no data to a new member.
+    pub(crate) fn blocks_new_member(&self, me: NodeId, replaced: Option<NodeId>) -> bool {
+        self.mismatch.as_ref().filter(|mismatch| mismatch.jury().is_some()).is_some_and(|dispute| {
+            !replaced.is_some_and(|id| id == me || dispute.others.contains(&id))
+        })
     }
 
     /// Whether this server is outvoted, and has not agreed with the others since its start.
@@ -259,16 +288,21 @@ impl Comparison {
         match &self.mismatch {
             None => Vec::new(),
             Some(mismatch) if mismatch.others.is_empty() => vec!["other members".to_owned()],
-            Some(mismatch) => mismatch.others.iter().map(|it| it.id.to_string()).collect(),
+            Some(mismatch) => mismatch.others.iter().map(NodeId::to_string).collect(),
         }
     }
 
     /// What the operator must know about a mismatch.
     pub(crate) fn warning(&self) -> Option<String> {
         let (mismatch, others) = (self.mismatch.as_ref()?, self.differs_from().join(", "));
-        let advice = match mismatch.is_outvoted() {
-            true => "they have the majority, so replace this member",
-            false => "no state has a majority, so start all voters, or replace one side",
+        let advice = match mismatch.verdict {
+            Verdict::Outvoted => {
+                "they have the majority, so replace this member while all other voters are running"
+            }
+            Verdict::Disputed { .. } => {
+                "no state has a majority, so start all voters; if you cannot, keep both sides \
+                 running, start a server with a new ID, and run `kvctl member replace WRONG NEW`"
+            }
         };
         Some(format!(
             "its data differs from that of {others} at log index {}, and it serves no clients; \

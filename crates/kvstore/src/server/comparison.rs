@@ -96,10 +96,13 @@ fn raise_alarms(Server { local, inbox, .. }: &mut Server, tally: &Tally) {
     let Some((node, store)) = local.as_leader().zip(local.store()) else { return };
     // As in etcd, the member 0 stands for a cluster in which no state has a majority.
     let numbers = match tally.majority() {
-        Some(majority) => Vec::from_iter(
-            (tally.members(|digest| digest != majority))
-                .map(|member| member_number(node.configuration(), member)),
-        ),
+        Some(majority) => {
+            let is_outvoted = |member: &Member| {
+                tally.servers(|digest| digest != majority).any(|id| id == member.id)
+            };
+            let outvoted = node.configuration().members().filter(is_outvoted);
+            Vec::from_iter(outvoted.map(|member| member_number(node.configuration(), member)))
+        }
         None => Vec::from_iter(node.is_quarantined().then_some(0)),
     };
     for alarm in numbers.into_iter().map(|member| Alarm { kind: AlarmKind::Corrupt, member }) {

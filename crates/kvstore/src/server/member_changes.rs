@@ -13,6 +13,7 @@ use crate::wire::admin::MemberChange;
 
 impl Server {
     pub(super) fn change_for(&self, change: &MemberChange) -> Result<node::Change, ServiceError> {
+        self.check_dispute(change)?;
         Ok(match change {
             MemberChange::AddVoter { id, address } => {
                 let (member, address) = self.joining_member(parse_id(id)?, address.as_ref())?;
@@ -29,6 +30,20 @@ impl Server {
                 node::Change::Replace { old: parse_id(old)?, member, address }
             }
         })
+    }
+
+    /// A leader in a dispute would not complete a change that needs a new voter.
+    fn check_dispute(&self, change: &MemberChange) -> Result<(), ServiceError> {
+        let replaced = match change {
+            MemberChange::Remove { .. } => return Ok(()),
+            MemberChange::Replace { old, .. } => Some(parse_id(old)?),
+            _ => None,
+        };
+        let me = self.local.me.id;
+        let comparison = self.local.comparison().filter(|it| it.blocks_new_member(me, replaced));
+        let Some(warning) = comparison.and_then(|it| it.warning()) else { return Ok(()) };
+        let text = format!("{me} cannot add a member now: {warning}");
+        Err(ServiceError::not_applied(ErrorKind::Invalid, text))
     }
 
     /// The server with this id that is waiting to join or is already a learner, and its address.

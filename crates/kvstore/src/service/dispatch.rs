@@ -178,7 +178,7 @@ impl<R: Requester> Service<R> {
         if needs_leader && has_leader && !is_leader {
             return Err(refusal::not_leader(host));
         }
-        refusal::check_sound_for(host, &request.operation)?;
+        refusal::check_quarantine_for(host, &request.operation)?;
         if access == Access::StaleRead {
             return self.check_stale_read(host).map(|()| Step::ServeLocally);
         }
@@ -279,7 +279,7 @@ impl<R: Requester> Service<R> {
     /// Serves a read that needs no confirmation, or has been confirmed.
     pub(super) fn serve_read(&mut self, host: &mut impl Host, now: Duration, key: usize) {
         let Some(pending) = self.table.get(key) else { return };
-        if let Err(error) = refusal::check_sound_for(host, &pending.request.operation) {
+        if let Err(error) = refusal::check_quarantine_for(host, &pending.request.operation) {
             return self.respond(host, now, key, Err(error));
         }
         if let Err(error) = authorize::check(host, &pending.request) {
@@ -311,13 +311,11 @@ impl<R: Requester> Service<R> {
                     authorize::hide_keys(host, &pending.request.caller, &mut report);
                     ResponseBody::Report(Box::new(report))
                 }),
-                Admin::Purge | Admin::Credentials => {
-                    if matches!(**admin, Admin::Purge) {
-                        host.purge();
-                    }
-                    let view = host.store().map(|store| ResponseBody::View(self.view(store)));
-                    view.ok_or_else(|| refusal::state_missing(host))
+                Admin::Purge => {
+                    host.purge();
+                    self.current_view(host)
                 }
+                Admin::Credentials => self.current_view(host),
                 Admin::Snapshot(_) => admin::snapshot(host),
                 Admin::Cluster(_) => {
                     self.cluster_report(host, now).map(|it| ResponseBody::Cluster(Box::new(it)))
@@ -331,6 +329,11 @@ impl<R: Requester> Service<R> {
             Operation::Propose(_) => return self.dispatch(host, now, key),
         };
         self.respond(host, now, key, result);
+    }
+
+    fn current_view(&mut self, host: &impl Host) -> Result<ResponseBody, ServiceError> {
+        let view = host.store().map(|store| ResponseBody::View(self.view(store)));
+        view.ok_or_else(|| refusal::state_missing(host))
     }
 
     /// Ends a request that is in the table.

@@ -33,7 +33,7 @@ pub(super) fn not_ready(host: &impl Host, message: impl Into<String>) -> Service
 
 /// Fails if this server's state may be wrong. See [`crate::comparison`].
 #[inline]
-pub(super) fn check_sound(host: &impl Host) -> Result<(), ServiceError> {
+pub(super) fn check_quarantine(host: &impl Host) -> Result<(), ServiceError> {
     match host.node().filter(|node| node.is_quarantined()) {
         Some(node) => Err(quarantined(host, node.me())),
         None => Ok(()),
@@ -42,9 +42,12 @@ pub(super) fn check_sound(host: &impl Host) -> Result<(), ServiceError> {
 
 /// The same, if the operation depends on that state.
 #[inline]
-pub(super) fn check_sound_for(host: &impl Host, operation: &Operation) -> Result<(), ServiceError> {
-    check_sound(host)
-        .or_else(|error| if operation.needs_sound_state() { Err(error) } else { Ok(()) })
+pub(super) fn check_quarantine_for(
+    host: &impl Host,
+    operation: &Operation,
+) -> Result<(), ServiceError> {
+    check_quarantine(host)
+        .or_else(|error| if operation.is_refused_in_quarantine() { Err(error) } else { Ok(()) })
 }
 
 #[cold]

@@ -419,12 +419,11 @@ impl Operation {
     }
 
     /// Whether it reads or changes the keys or the leases, which a quarantined server refuses.
-    pub(super) fn needs_sound_state(&self) -> bool {
+    pub(super) fn is_refused_in_quarantine(&self) -> bool {
         let Operation::Admin(admin) = self else { return true };
         match **admin {
-            Admin::Snapshot(_) | Admin::Inspect(Inspection::Feed { .. }) => true,
+            Admin::Snapshot(_) | Admin::Purge | Admin::Inspect(Inspection::Feed { .. }) => true,
             Admin::Inspect(_)
-            | Admin::Purge
             | Admin::Credentials
             | Admin::Cluster(_)
             | Admin::ChangeMembers(_)

@@ -156,7 +156,7 @@ impl<R: Requester> Service<R> {
         (index, applied): (Index, WriteResult),
         pinned: &[Arc<View>],
     ) -> Result<ResponseBody, ServiceError> {
-        refusal::check_sound(host).map_err(|error| error.with_effect(Effect::Unknown))?;
+        refusal::check_quarantine(host).map_err(|error| error.with_effect(Effect::Unknown))?;
         let outcome = match applied {
             Ok(WriteOutcome::Txn(outcome)) => outcome,
             Err(WriteError::Auth(error)) => return Err(error.into()),

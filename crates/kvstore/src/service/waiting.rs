@@ -76,7 +76,7 @@ impl<R: Requester> Service<R> {
         revision: Revision,
     ) {
         let Some(deadline) = self.table.get(key).map(|it| it.request.deadline) else { return };
-        if let Err(error) = refusal::check_sound(host) {
+        if let Err(error) = refusal::check_quarantine(host) {
             return self.respond(host, now, key, Err(error));
         }
         let result = match (host.store(), self.check_serving(host)) {
@@ -118,7 +118,7 @@ impl<R: Requester> Service<R> {
         self.admission.end_recheck(now);
         while let Some(&(revision, key)) = self.waiting_for_revision.first()
             && (host.store().map(Store::revision).is_none_or(|current| current >= revision)
-                || refusal::check_sound(host).is_err())
+                || refusal::check_quarantine(host).is_err())
         {
             self.waiting_for_revision.pop_first();
             self.end_revision_wait(host, now, key);

@@ -109,6 +109,8 @@ impl WriteRefusal {
     pub const LOG_REMOVED: WriteRefusal = WriteRefusal(Cow::Borrowed("log_removed"));
     /// The keys have reached the leader's quota, or the fixed limit of the store.
     pub const QUOTA: WriteRefusal = WriteRefusal(Cow::Borrowed("quota"));
+    /// The server is quarantined, because its data differs from that of other members.
+    pub const MISMATCH: WriteRefusal = WriteRefusal(Cow::Borrowed("mismatch"));
 
     /// The name on the wire and in JSON.
     #[must_use]

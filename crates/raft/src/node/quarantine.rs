@@ -1,17 +1,17 @@
 //! Keeps a state machine that may be wrong from spreading.
 //!
 //! Raft assumes that all servers apply entries alike. If the owner of a node finds that its state
-//! differs from that of other servers, it quarantines the node. The log is not in doubt, so the
-//! node still votes and stores entries. However:
+//! differs from that of other servers, it quarantines the node. The cluster may need the node for
+//! its quorum, so the node still votes and replicates entries. However:
 //!
 //! - It campaigns later than the others and accepts no transfer of leadership. It can still be
 //!   elected, because a membership change needs a leader even if all voters are quarantined.
-//! - As the leader, it offers no snapshot, sends no entries to learners and promotes none.
-//!   Otherwise its copies could form a majority.
+//! - As the leader, it seeds no other server, because its copies could form a majority. It offers
+//!   no snapshot, sends no entries to a learner whose log is empty, and promotes no learner.
 
 use crate::node::Node;
 use crate::node::role::Role;
-use crate::node::types::Member;
+use crate::node::types::{Index, Member};
 
 impl Node {
     /// Begins or ends the quarantine. The owner must store it, and set it again after a restart.
@@ -31,6 +31,9 @@ impl Node {
 
     /// Whether the quarantine keeps this leader from sending entries to `member`.
     pub(in crate::node) fn withholds_log_from(&self, member: Member) -> bool {
-        self.is_quarantined && self.membership.current().learner(member).is_some()
+        let Role::Leader(leader) = &self.role else { return false };
+        self.is_quarantined
+            && self.membership.current().learner(member).is_some()
+            && leader.progress.get(&member).is_some_and(|progress| progress.next() <= Index(1))
     }
 }

@@ -72,7 +72,13 @@ async fn check(client: &Client) -> Result<Health, Failure> {
             let report = ServerReport { endpoint: server.endpoint.clone(), condition };
             return Err(ClientError::without_server(vec![report]).into());
         }
-        return Ok(Health::unconfirmed(&claim, &condition.to_string()));
+        // A quarantined leader refuses the read, although it has a quorum.
+        let servers = ServerDetails::request(client, &status).await;
+        let problems = Vec::from_iter(servers.iter().filter_map(problems::mismatch));
+        return Ok(match problems.iter().any(|it| it.server.as_ref() == Some(&claim.node)) {
+            true => Health { leader: None, problems },
+            false => Health::unconfirmed(&claim, &condition.to_string()),
+        });
     }
     let heartbeat = Duration::from_millis(claim.timing.heartbeat_ms.into());
     let (deadline, mut commit) = (Instant::now() + CATCH_UP_TIME + 2 * heartbeat, None);

@@ -120,6 +120,12 @@ fn missing_links(leader: &StatusReport, servers: &[ServerDetails]) -> Vec<Proble
     problems.collect()
 }
 
+pub(super) fn mismatch(server: &ServerDetails) -> Option<Problem> {
+    let others = Some(&server.details()?.differs_from).filter(|it| !it.is_empty())?;
+    let text = format!("has data that differs from that of {}", others.join(", "));
+    Some(Problem::of(server.name(), ProblemKind::Mismatch, &text))
+}
+
 /// The most serious problem of one member.
 fn member_problem(
     leader: &StatusReport,
@@ -141,9 +147,8 @@ fn member_problem(
     if report.node != member.id || report.incarnation != member.incarnation {
         return problem(ProblemKind::WrongData, "runs with another data directory");
     }
-    if let Some(others) = server.details().map(|it| &it.differs_from).filter(|it| !it.is_empty()) {
-        let text = format!("has data that differs from that of {}", others.join(", "));
-        return problem(ProblemKind::Mismatch, &text);
+    if let Some(problem) = mismatch(server) {
+        return Some(problem);
     }
     if let Some(refusal) = server.write_refusal() {
         let text = format!("refuses writes ({})", refusal_text(&refusal));
