@@ -19,6 +19,9 @@ const AFTERMATH: Duration = Duration::from_secs(120);
 /// A compaction frees space only with the next snapshot, which gets this long before another one.
 const STEP_INTERVAL: Duration = Duration::from_secs(15);
 
+/// Deletes of this size show that a client wants the space back, whatever the replica estimates.
+const DELETED_BYTES_ENOUGH: u64 = 4 << 20;
+
 /// Fewer deletes cannot end the wait early. Writes in flight also reduce the free space.
 const URGENT_DELETES_MIN: u64 = 32;
 
@@ -99,7 +102,7 @@ impl DiskShortage {
         let is_blocked =
             disk.lacks_space || period.deleted_keys > 0 && disk.free_bytes == disk.reserved_bytes;
         // The deleted values are in the newest revisions, so freeing them takes the whole history.
-        if period.deleted_bytes >= disk.bytes_worth_freeing.max(1)
+        if period.deleted_bytes >= disk.bytes_worth_freeing.clamp(1, DELETED_BYTES_ENOUGH)
             && (is_blocked || compaction != Compaction::Clients)
         {
             return Some(0);

@@ -199,7 +199,8 @@ impl<M: StateMachine> Replica<M> {
             }
             _ => 0,
         };
-        space.missing_bytes.max(for_snapshots).max(self.log.segment_bytes() / 16)
+        // A smaller state needs both less space and a smaller margin.
+        (space.missing_bytes / 2).max(for_snapshots).max(self.log.segment_bytes() / 16)
     }
 
     /// What the next snapshot may take, in bytes. A state can grow by more than its commands take
