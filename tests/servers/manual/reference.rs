@@ -64,7 +64,8 @@ fn the_documented_defaults_are_the_defaults() {
     let (shown, default) = (configurations(&page).remove(0), Config::default());
     assert_eq!(shown.history(), default.history());
     assert_eq!(shown.cluster_exists(), default.cluster_exists());
-    assert_eq!(shown.data.directory("s1"), default.data.directory("s1"));
+    let next_to_page = Path::new("docs/reference").join(default.data.directory("s1"));
+    assert_eq!(shown.data.directory("s1"), next_to_page);
     let rest = Config { source: default.source.clone(), data: default.data.clone(), ..shown };
     assert_eq!(rest, default);
 

@@ -102,9 +102,16 @@ fn a_relative_data_directory_starts_at_the_file() {
     };
     kvctl("config show --id s1").expect_output("etc/./data/s1");
 
+    // The file is a link, and the data is next to its target.
+    put_data("real/data/s1");
+    std::fs::rename(root.join("etc/kv.toml"), root.join("real/kv.toml")).unwrap();
+    std::os::unix::fs::symlink("../real/kv.toml", root.join("etc/kv.toml")).unwrap();
+    kvctl("config show --id s1").expect_output("real/./data/s1");
+    std::fs::remove_dir_all(root.join("real/data")).unwrap();
+
     put_data("data/s1");
     kvctl("config show --id s1").expect_output(" ./data/s1");
-    kvctl("config check").expect_text(0, "found only from this working directory");
+    kvctl("config check").expect_text(0, "may not find it");
 
     put_data("etc/data/s1");
     let both = format!("both {0}/etc/data/s1 and {0}/data/s1 have data", root.display());

@@ -11,15 +11,15 @@ use super::{ConfigError, ConfigLocation};
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DataPath {
     path: String,
-    /// The directory of the configuration file, at which a relative path starts.
-    base: PathBuf,
+    /// The configuration file, at whose directory a relative path starts.
+    file: PathBuf,
     /// Where it was written; `None` if nowhere.
     place: Option<ConfigLocation>,
 }
 
 impl Default for DataPath {
     fn default() -> DataPath {
-        DataPath { path: "./data/{id}".to_owned(), base: PathBuf::new(), place: None }
+        DataPath { path: "./data/{id}".to_owned(), file: PathBuf::new(), place: None }
     }
 }
 
@@ -28,27 +28,28 @@ impl DataPath {
         DataPath { path: path.to_owned(), place: Some(place), ..DataPath::default() }
     }
 
-    pub(super) fn starting_at(self, base: &Path) -> DataPath {
-        DataPath { base: base.to_owned(), ..self }
+    pub(super) fn in_file(self, file: &Path) -> DataPath {
+        DataPath { file: file.to_owned(), ..self }
     }
 
     /// The directory of the server with this id. A relative path starts at the directory of the
-    /// configuration file, unless only the working directory has data at that path.
+    /// configuration file, unless that has no data and another likely place has.
     pub fn directory(&self, id: &str) -> PathBuf {
-        let configured = self.configured(id);
+        let configured = self.next_to(&self.file, id);
         self.misplaced(id).filter(|_| !holds_data(&configured)).unwrap_or(configured)
     }
 
-    fn configured(&self, id: &str) -> PathBuf {
-        self.base.join(self.path.replace("{id}", id))
+    fn next_to(&self, file: &Path, id: &str) -> PathBuf {
+        file.parent().unwrap_or(Path::new("")).join(self.path.replace("{id}", id))
     }
 
-    /// The same path from the working directory, if that is another directory and has data.
-    /// Releases up to 0.1.2 put the data there.
+    /// Another directory with data at the same relative path: from the working directory, where
+    /// releases up to 0.1.2 put it, or from the target of the file, if that is a link.
     fn misplaced(&self, id: &str) -> Option<PathBuf> {
-        let path = PathBuf::from(self.path.replace("{id}", id));
-        let is_other = path.canonicalize().ok() != self.configured(id).canonicalize().ok();
-        (is_other && holds_data(&path)).then_some(path)
+        let configured = self.next_to(&self.file, id).canonicalize().ok();
+        let files = [Some(PathBuf::new()), self.file.canonicalize().ok()];
+        let mut places = files.into_iter().flatten().map(|file| self.next_to(&file, id));
+        places.find(|place| holds_data(place) && place.canonicalize().ok() != configured)
     }
 
     /// Checks that the path names one directory, and that nothing but `{id}` in it looks like a
@@ -57,7 +58,7 @@ impl DataPath {
     /// # Errors
     /// The path has something in it that is not replaced, or two directories have data.
     pub fn check(&self, id: &str) -> Result<Option<String>, ConfigError> {
-        let (directory, configured) = (self.directory(id), self.configured(id));
+        let (directory, configured) = (self.directory(id), self.next_to(&self.file, id));
         let place =
             self.place.clone().unwrap_or(ConfigLocation { path: directory.clone(), line: None });
         let Some(misplaced) = self.misplaced(id) else {
@@ -71,8 +72,8 @@ impl DataPath {
             return Err(ConfigError::Invalid { place, problem, remedy });
         }
         Ok(Some(format!(
-            "the data is in {misplaced}, which is found only from this working directory; set \
-             `data` in [node] to that path, or move the data to {configured}"
+            "the data is in {misplaced} instead of {configured}, so another way of starting the \
+             server may not find it; set `data` in [node] to its absolute path"
         )))
     }
 }

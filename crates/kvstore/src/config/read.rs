@@ -203,7 +203,7 @@ fn document(file: File<'_>) -> Result<FullConfig, ConfigError> {
 fn node_options(node: &Table<'_>) -> Result<NodeOptions, ConfigError> {
     let defaults = NodeOptions::default();
     Ok(NodeOptions {
-        data: data(node)?.unwrap_or(defaults.data).starting_at(node.file.directory()),
+        data: data(node)?.unwrap_or(defaults.data).in_file(node.file.path),
         cluster_exists: node.flag("cluster_exists")?.unwrap_or(false),
         io_threads: node.number("io_threads", 0..=IO_THREADS_MAX)?,
         bootstrap_majority_after: node.duration("bootstrap_majority_after")?,
@@ -531,11 +531,6 @@ impl<'a> Table<'a> {
 }
 
 impl File<'_> {
-    /// The directory at which relative paths start.
-    fn directory(&self) -> &Path {
-        self.path.parent().unwrap_or(Path::new(""))
-    }
-
     fn error(
         &self,
         span: Option<Range<usize>>,

@@ -1,5 +1,7 @@
 //! Reads `[tls]` and the tables inside it.
 
+use std::path::Path;
+
 use super::Table;
 use crate::config::data::find_unreplaced;
 use crate::config::tls::SYSTEM_CA;
@@ -210,7 +212,7 @@ pub(super) fn path(table: &Table<'_>, key: &str) -> Result<Option<PathTemplate>,
     } else if let Some(found) = find_unreplaced(path).filter(|_| !is_literal) {
         format!("contains {found}, but only {{id}} is expanded")
     } else {
-        let directory = table.file.directory().to_owned();
+        let directory = table.file.path.parent().unwrap_or(Path::new("")).to_owned();
         return Ok(Some(PathTemplate { directory, path: path.to_owned(), is_literal }));
     };
     let problem = format!("\"{key}\" in {} {problem}", table.name);
