@@ -32,7 +32,7 @@ pub(super) fn place(disk: &dyn Disk, data: &Path, directory: &Path) -> Result<()
     let failed = |source| ServeError::Data { path: data.to_owned(), source };
     let active = active_directory(data)?;
     let _lock = disk.lock("LOCK").map_err(failed)?;
-    let name = format!("{PREFIX}{:016x}", getrandom::u64()?);
+    let name = new_name().map_err(failed)?;
     let placed = std::path::absolute(directory).and_then(|directory| match active {
         None => refuse_other_logs(&directory).and_then(|()| link(data, &directory, &name)),
         Some(active) => link(&active, &directory, &name),
@@ -40,6 +40,10 @@ pub(super) fn place(disk: &dyn Disk, data: &Path, directory: &Path) -> Result<()
     placed.map_err(|error| {
         failed(io::Error::other(format!("cannot keep its log in {}: {error}", directory.display())))
     })
+}
+
+pub(super) fn new_name() -> io::Result<String> {
+    Ok(format!("{PREFIX}{:016x}", getrandom::u64().map_err(io::Error::other)?))
 }
 
 /// The directory that has the log of the state in `data`, or `None` if there is no member yet.
@@ -90,7 +94,7 @@ fn link(parent: &Path, directory: &Path, name: &str) -> io::Result<()> {
     finish_move(parent)
 }
 
-fn copy_files(from: &Path, to: &Path) -> io::Result<()> {
+pub(super) fn copy_files(from: &Path, to: &Path) -> io::Result<()> {
     RealDisk::open(from)?;
     RealDisk::open(to)?;
     for entry in fs::read_dir(from)? {
@@ -129,17 +133,26 @@ fn follow_moved_log(link: &Path, directory: &Path) -> io::Result<()> {
     let problem = match (link.canonicalize(), wanted.canonicalize()) {
         (Ok(current), Ok(wanted)) if current == wanted => return Ok(()),
         (Err(error), Ok(_)) if error.kind() == io::ErrorKind::NotFound => {
-            let updated = link.with_extension("link");
-            ignore_missing(fs::remove_file(&updated))?;
-            symlink(wanted, &updated)?;
-            fs::rename(updated, link)?;
-            return link.parent().map_or(Ok(()), sync);
+            return relink(link, &wanted);
         }
         // A copy may lack entries that this server has acknowledged.
-        (Ok(_), _) => "is the log\nhint: move it there, and leave no copy behind".to_owned(),
+        (Ok(_), _) => {
+            "is the log\nhint: move it there, and leave no copy behind; to copy a server, \
+            use `cp -aL` on its data directory instead"
+                .to_owned()
+        }
         (Err(error), _) => format!("is unavailable: {error}\nhint: check that its disk is mounted"),
     };
     Err(io::Error::other(format!("{} {problem}", target.display())))
+}
+
+/// Gives a link another target, atomically and durably.
+pub(super) fn relink(link: &Path, target: &Path) -> io::Result<()> {
+    let updated = link.with_extension("link");
+    ignore_missing(fs::remove_file(&updated))?;
+    symlink(target, &updated)?;
+    fs::rename(updated, link)?;
+    link.parent().map_or(Ok(()), sync)
 }
 
 pub(super) fn sync(path: &Path) -> io::Result<()> {

@@ -2,7 +2,10 @@
 //!
 //! With `[wal] dir`, the log is behind a symbolic link, which a copy shares. The file `LOG.owner`
 //! next to the log therefore has the path of the link that last used it. If another link at that
-//! path still leads to the log, this directory is a copy. Otherwise it has only been moved.
+//! path still leads to the log, this directory is a copy.
+//!
+//! Otherwise the directory has been moved, or is a copy whose original is elsewhere. A renamed
+//! directory is older than its log, and keeps that log. Any other gets a copy of the log.
 
 use std::ffi::OsString;
 use std::fs;
@@ -11,7 +14,7 @@ use std::os::unix::ffi::{OsStrExt, OsStringExt};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
-use super::log_directory::{LOG, PREFIX, active_directory, sync};
+use super::log_directory::{LOG, PREFIX, active_directory, copy_files, new_name, relink, sync};
 
 /// Fails if the log of the state in `data` belongs to another directory.
 ///
@@ -21,17 +24,28 @@ pub fn refuse_shared_log(data: &Path) -> io::Result<()> {
     SharedLog::of(data).map_or(Ok(()), |log| log.is_owned().map(drop))
 }
 
-/// The same, and records that the log belongs to `data`.
-pub(super) fn claim(data: &Path) -> io::Result<()> {
-    let Some(log) = SharedLog::of(data) else { return Ok(()) };
-    if log.is_owned()? {
-        return Ok(());
+/// The same, and makes the log that of `data`. Returns a warning if it has copied the log.
+pub(super) fn claim(data: &Path) -> io::Result<Option<String>> {
+    let Some(mut log) = SharedLog::of(data) else { return Ok(None) };
+    let (is_owned, mut warning) = (log.is_owned()?, None);
+    if log.is_older_than_link() {
+        let copy = log.target.with_file_name(new_name()?);
+        copy_files(&log.target, &copy).inspect_err(|_| drop(fs::remove_dir_all(&copy)))?;
+        relink(&log.link, &copy)?;
+        warning = Some(format!(
+            "the data directory was copied, so it now has its own copy of the log; delete {} \
+             unless the original still needs it",
+            log.target.display()
+        ));
+        (log.owner_file, log.target) = (copy.with_extension("owner"), copy);
+    } else if is_owned {
+        return Ok(None);
     }
     let written = fs::write(&log.owner_file, log.link.as_os_str().as_bytes());
     match written.and_then(|()| sync(&log.owner_file)) {
         // A full disk must not prevent a start, and the next one tries again.
-        Err(error) if error.kind() == ErrorKind::StorageFull => Ok(()),
-        result => result,
+        Err(error) if error.kind() == ErrorKind::StorageFull => Ok(warning),
+        result => result.map(|()| warning),
     }
 }
 
@@ -52,6 +66,15 @@ impl SharedLog {
         let target = link.canonicalize().ok()?;
         let is_placed = target.file_name()?.as_bytes().starts_with(PREFIX.as_bytes());
         is_placed.then(|| SharedLog { link, owner_file: target.with_extension("owner"), target })
+    }
+
+    /// A server creates both its directory and the link before the log. Either may be created again
+    /// later, but only a copy does that to both. Not every file system records these times.
+    fn is_older_than_link(&self) -> bool {
+        let created = |path: &Path| path.symlink_metadata().ok()?.created().ok();
+        let times = [self.link.parent().and_then(created), created(&self.link)];
+        created(&self.target)
+            .is_some_and(|log| times.iter().all(|it| it.is_some_and(|it| it > log)))
     }
 
     /// Whether this link is the recorded owner. It fails if another existing link is.

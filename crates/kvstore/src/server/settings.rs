@@ -222,7 +222,8 @@ impl Settings {
         if let Some(directory) = &self.wal_dir() {
             super::log_directory::place(&*disk, &self.state, directory)?;
         }
-        super::log_owner::claim(&self.state).map_err(failed)?;
+        let copied = super::log_owner::claim(&self.state).map_err(failed)?;
+        copied.into_iter().for_each(|text| self.add_warning("data-directory", text));
         let mut drawn = [getrandom::u64()?, getrandom::u64()?].into_iter();
         let name = Some(self.initial_cluster.as_str()).filter(|name| !name.is_empty());
         Ok(DataDir::open(disk, self.id, name, || Incarnation(drawn.next().unwrap_or_default()))?)
