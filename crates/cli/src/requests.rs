@@ -186,7 +186,8 @@ fn may_read_stale(error: &Error) -> bool {
     let joining = ServerCondition::Ok { role: ServerRole::Joining, term: 0 }.to_string();
     let mut responding = error.details().iter().filter(|line| line.contains(" ok, ")).peekable();
     let all_are_joining = responding.peek().is_some() && responding.all(|it| it.contains(&joining));
-    error.kind() == ErrorKind::NoLeader && !all_are_joining
+    // An error without that list is the refusal of a leader, which refuses stale reads too.
+    error.kind() == ErrorKind::NoLeader && !all_are_joining && !error.details().is_empty()
 }
 
 fn condition_failed(selection: &Selection, error: Error) -> Failure {
