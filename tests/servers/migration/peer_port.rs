@@ -1,8 +1,8 @@
 //! With etcd's flags, the peer port serves no clients, and checks where its peers connect from.
 
-use std::fs;
-use std::io::{Read, Write};
-use std::net::{SocketAddrV4, TcpStream};
+use std::io::{self, Read, Write};
+use std::net::{Shutdown, SocketAddrV4, TcpListener, TcpStream};
+use std::{fs, thread};
 
 use bytes::BytesMut;
 use kvstore::service::Caller;
@@ -199,6 +199,54 @@ fn the_peer_port_directs_a_client_only_to_a_client_url_on_the_same_address() {
     }
     kvctl(format!("-e {peer} get key")).expect_text(6, "requires TLS");
     kvctl(format!("-e http://{private} {ana} get key")).expect_text(2, "has http://");
+}
+
+/// Forwards a port, as Docker's `-p` does, until the test program ends.
+fn forward(from: SocketAddrV4, to: SocketAddrV4) {
+    let listener = TcpListener::bind(from).unwrap();
+    let copy = |source: &TcpStream, sink: &TcpStream| {
+        let [mut source, mut sink] = [source, sink].map(|it| it.try_clone().unwrap());
+        thread::spawn(move || {
+            let _ = io::copy(&mut source, &mut sink);
+            let _ = sink.shutdown(Shutdown::Write);
+        });
+    };
+    thread::spawn(move || {
+        for client in listener.incoming().flatten() {
+            let Ok(server) = TcpStream::connect(to) else { continue };
+            copy(&client, &server);
+            copy(&server, &client);
+        }
+    });
+}
+
+#[test]
+fn a_forwarded_peer_port_leads_no_client_into_another_cluster() {
+    let [prod, test, host, own_host] = [0; 4].map(|_| free_addresses(3));
+    let at = |ip: &[SocketAddrV4], port: SocketAddrV4| SocketAddrV4::new(*ip[0].ip(), port.port());
+    let (client, peer, other_port) = (test[0], test[1], test[2]);
+    let machines = [Machine::new(), Machine::new()];
+    let _members = [(&machines[0], &prod), (&machines[1], &test)].map(|(machine, it)| {
+        let flags =
+            format!("--listen-client-urls=http://{} --listen-peer-urls=http://{}", it[0], it[1]);
+        machine.start(&flags).ready()
+    });
+    let kvctl = |endpoint, line| machines[0].kvctl(&format!("-e {endpoint} --timeout 60s {line}"));
+    kvctl(prod[0], "set who prod").expect_code(0);
+    kvctl(client, "set who test").expect_code(0);
+
+    forward(at(&host, client), prod[0]);
+    for exposed in [at(&host, other_port), at(&host, peer)] {
+        forward(exposed, peer);
+        for line in ["del who", "--user root:secret get who"] {
+            kvctl(exposed, line).expect_text(6, "ports are forwarded; connect to a client URL");
+        }
+    }
+    kvctl(prod[0], "get who").expect_output("prod");
+
+    forward(at(&own_host, client), client);
+    forward(at(&own_host, peer), peer);
+    kvctl(at(&own_host, peer), "get who").expect_output("test");
 }
 
 #[test]

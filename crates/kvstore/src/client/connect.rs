@@ -12,7 +12,7 @@ use crate::store::auth::AuthError;
 use crate::wire::auth::{AuthFailure, AuthResponse};
 use crate::wire::frame::{self, Frame, HANDSHAKE_FRAME_BYTES_MAX, Kind, Message};
 use crate::wire::handshake::VersionRange;
-use crate::wire::relay::{Directions, RELAY_FRAME_BYTES_MAX, RELAY_HELLO, Relay};
+use crate::wire::relay::{Directions, RELAY_FRAME_BYTES_MAX, RELAY_HELLO, Relay, fingerprint};
 use crate::wire::response::ErrorReply;
 use crate::wire::{Answer, ClusterClaim, ErrorCode, Hello, Refused, RefusedReason, Role, Welcome};
 use bytes::BytesMut;
@@ -27,6 +27,10 @@ const LOGIN_VERSION: u16 = 5;
 
 /// How long a direct connection may take before a relay is tried in parallel.
 const RELAY_AFTER: Duration = Duration::from_millis(250);
+
+/// Why the port for clients that a server has named is not used.
+const OTHER_SERVER_AT_CLIENT_PORT: &str = "this is a peer URL, and its client port leads to \
+    another server, as when ports are forwarded; connect to a client URL, as with etcdctl";
 
 /// Why there is no connection to a server.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -103,6 +107,8 @@ pub(super) struct Expected {
     pub(super) cluster: Option<String>,
     /// The id of the cluster, from an earlier connection.
     pub(super) cluster_id: Option<[u8; 16]>,
+    /// The fingerprint of the server that has directed the client to the address.
+    pub(super) fingerprint: Option<u32>,
     pub(super) security: Security,
     pub(super) login_timeout: Duration,
     /// The address of another server, which can relay the connection.
@@ -210,15 +216,16 @@ async fn reach(
     expected: &Expected,
     limit: Duration,
 ) -> Result<Handshaken, ConnectError> {
-    let mut client_port = None;
-    let first = timeout(limit, shake_hands(address, expected, 0, &mut client_port)).await;
-    let (mut refused, port) = match (first, client_port) {
+    let mut directions = Directions::default();
+    let first = timeout(limit, shake_hands(address, expected, 0, &mut directions)).await;
+    let (mut refused, port) = match (first, directions.client_port) {
         (Ok(Err(ConnectError::Refused(refused))), Some(port)) => (refused, port),
         (first, _) => return first.unwrap_or(Err(ConnectError::TimedOut(limit))),
     };
-    // The result is a refusal even if a firewall closes that port, because the server is running.
     let address = with_port(address, port);
-    match timeout(limit / 2, Box::pin(shake_hands(&address, expected, 0, &mut None))).await {
+    let same = Expected { fingerprint: Some(directions.fingerprint), ..expected.clone() };
+    // The result is a refusal even if a firewall closes that port, because the server is running.
+    match timeout(limit / 2, Box::pin(shake_hands(&address, &same, 0, &mut directions))).await {
         Ok(Err(ConnectError::Io(_))) | Err(_) => {
             refused.reason = RefusedReason::Other(0);
             Err(ConnectError::Refused(refused))
@@ -239,7 +246,8 @@ async fn connect_through(
         2 * connect_timeout + login.as_ref().map_or(Duration::ZERO, |_| expected.login_timeout);
     let relayed = async {
         let any_member = Expected { node: None, ..expected.clone() };
-        let mut link = shake_hands(relay, &any_member, RELAY_HELLO, &mut None).await?;
+        let mut link =
+            shake_hands(relay, &any_member, RELAY_HELLO, &mut Directions::default()).await?;
         let frame = link.exchange(&Relay { to: to.clone(), login }, RELAY_FRAME_BYTES_MAX).await?;
         if frame.kind == Kind::AUTH_FAILURE {
             let failure = AuthFailure::decode_body(&frame.body).map_err(|it| not_ours(&it))?;
@@ -252,12 +260,12 @@ async fn connect_through(
     timeout(limit, relayed).await.unwrap_or(Err(ConnectError::TimedOut(limit)))
 }
 
-/// `flags` are those of the hello. A refusal may set `client_port`.
+/// `flags` are those of the hello. The response sets `directions`, even if it is a refusal.
 async fn shake_hands(
     address: &str,
     expected: &Expected,
     flags: u64,
-    client_port: &mut Option<u16>,
+    directions: &mut Directions,
 ) -> Result<Handshaken, ConnectError> {
     let security = &expected.security;
     let mut stream = Socket::open(address, security).await.map_err(|error| io_error(&error))?;
@@ -294,8 +302,7 @@ async fn shake_hands(
             Err(error) => return Err(io_error(&error)),
         }
     };
-    let directions = Directions::from(first.request_id);
-    *client_port = directions.client_port;
+    *directions = Directions::from(first.request_id);
     let welcome = expected.read_welcome(&first)?;
     let may_carry_passwords = security.allows_plaintext_password || stream.is_private(address);
     if security.account.is_some() && !may_carry_passwords {
@@ -315,6 +322,10 @@ impl Expected {
     }
 
     fn check(&self, welcome: &Welcome) -> Result<(), ConnectError> {
+        if self.fingerprint.is_some_and(|expected| expected != fingerprint(welcome)) {
+            let refused = Refused::new(RefusedReason::Identity, OTHER_SERVER_AT_CLIENT_PORT);
+            return Err(ConnectError::Refused(refused));
+        }
         if self.cluster_id.zip(welcome.cluster_id).is_some_and(|(known, found)| known != found) {
             return Err(ConnectError::OtherCluster);
         }

@@ -11,6 +11,7 @@ use serde::{Deserialize, Serialize};
 
 use super::auth::Login;
 use super::frame::{Kind, Message, postcard_message};
+use super::handshake::Welcome;
 use crate::store::auth::Caller;
 use crate::store::codec::{self, DecodeError};
 
@@ -28,18 +29,31 @@ pub struct Directions {
     pub relays: bool,
     /// In a refusal: this port of the same host serves clients.
     pub client_port: Option<u16>,
+    /// With `client_port`: the [`fingerprint`] of the server that refuses. Ports may be forwarded,
+    /// so that port can lead the client to any other server.
+    pub fingerprint: u32,
+}
+
+/// Identifies one run of a server. Its IDs would not, because a copy of its data has them too.
+pub fn fingerprint(welcome: &Welcome) -> u32 {
+    welcome.epoch.nonce as u32
 }
 
 impl From<Directions> for u64 {
-    fn from(Directions { relays, client_port }: Directions) -> u64 {
-        (u64::from(relays) * RELAY_HELLO) | u64::from(client_port.unwrap_or(0))
+    fn from(Directions { relays, client_port, fingerprint }: Directions) -> u64 {
+        let port = u64::from(client_port.unwrap_or(0));
+        (u64::from(fingerprint) << 32) | (u64::from(relays) * RELAY_HELLO) | port
     }
 }
 
 impl From<u64> for Directions {
     fn from(bits: u64) -> Directions {
         let client_port = Some(bits as u16).filter(|port| *port != 0);
-        Directions { relays: bits & RELAY_HELLO != 0, client_port }
+        Directions {
+            relays: bits & RELAY_HELLO != 0,
+            client_port,
+            fingerprint: (bits >> 32) as u32,
+        }
     }
 }
 
@@ -91,9 +105,12 @@ mod tests {
         let (caller, address) = (Caller::Login(9), SocketAddr::from(([10, 0, 0, 1], 80)));
         let relayed = Relayed { version: 7, caller, address, needs_auth: true };
         check(&relayed, &[7, 3, 9, 0, 10, 0, 0, 1, 80, 1]);
-        for (bits, relays, client_port) in [(0x1_0000, true, None), (2379, false, Some(2379))] {
-            assert_eq!(u64::from(Directions { relays, client_port }), bits);
-            assert_eq!(Directions::from(bits), Directions { relays, client_port });
+        for (bits, directions) in [
+            (0x1_0000, Directions { relays: true, ..Directions::default() }),
+            (0x7_0000_094b, Directions { relays: false, client_port: Some(2379), fingerprint: 7 }),
+        ] {
+            assert_eq!(u64::from(directions), bits);
+            assert_eq!(Directions::from(bits), directions);
         }
     }
 }

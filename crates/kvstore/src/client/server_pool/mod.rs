@@ -200,6 +200,7 @@ impl ServerPool {
             node: endpoint.id.clone(),
             cluster: self.cluster.clone(),
             cluster_id: state.cluster_id,
+            fingerprint: None,
             security: self.security.clone(),
             login_timeout: self.login_timeout,
             relay: state.relay_to(index),

@@ -27,7 +27,7 @@ use crate::tls::is_tls_record;
 use crate::transport::buffered_socket::BufferedSocket;
 use crate::wire::frame::{self, Frame, FrameError, HANDSHAKE_FRAME_BYTES_MAX};
 use crate::wire::handshake::{ClusterClaim, Refused, RefusedReason, Role, level_of_version};
-use crate::wire::relay::{Directions, RELAY_HELLO, Relayed};
+use crate::wire::relay::{Directions, RELAY_HELLO, Relayed, fingerprint};
 use crate::wire::{Message, PROTOCOL_VERSION_MAX};
 
 /// How long a connection may take to say what it is.
@@ -265,9 +265,13 @@ impl Reception {
             Err(refused) => refused,
         };
         let mut directions = Directions::default();
-        if opened.port == Port::Native && refused.reason == RefusedReason::Identity {
-            let port = |dialed| access::client_port(&self.client_listeners, dialed, opened.link());
-            directions.client_port = opened.dialed.and_then(port);
+        if opened.port == Port::Native
+            && refused.reason == RefusedReason::Identity
+            && let Some(dialed) = opened.dialed
+            && let Some(port) = access::client_port(&self.client_listeners, dialed, opened.link())
+        {
+            let own = server.borrow().local.identity().welcome(PROTOCOL_VERSION_MAX);
+            (directions.client_port, directions.fingerprint) = (Some(port), fingerprint(&own));
         }
         respond(&opened.socket, directions, &refused)?;
         let socket = opened.socket.into_socket();
@@ -489,7 +493,7 @@ fn welcome(
         Accepted::Peer(_) | Accepted::Snapshots(_) => (to_peer(), false),
         Accepted::Relay(_) => (to_peer(), true),
     };
-    respond(socket, Directions { relays, client_port: None }, &welcome)
+    respond(socket, Directions { relays, ..Directions::default() }, &welcome)
 }
 
 /// Whether a client means the cluster of this server.
