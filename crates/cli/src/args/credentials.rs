@@ -54,7 +54,7 @@ Password for --user, or `-` to read it from the first line of standard input \
 [default: KVCTL_PASSWORD]")]
     pub(crate) password: Option<Password>,
 
-    /// Allow passwords to cross the network without TLS, as an address with `http://` does
+    /// Allow passwords to cross the network without TLS, as `http://` on every address does
     #[arg(long, global = true, env = PLAINTEXT_PASSWORD_VARIABLE, hide_env_values = true)]
     pub(crate) plaintext_password: bool,
 }

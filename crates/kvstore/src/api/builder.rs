@@ -9,7 +9,8 @@ use super::error::Error;
 use super::holder::{FENCE_VARIABLE, parse_fences};
 use crate::client::{Endpoint, PemSource, Redirect, RetryLimit, Settings, TlsSources, Transport};
 use crate::config::{
-    Config, ConfigError, Scheme, Source, parse_duration, parse_endpoint, system_ca_file,
+    Config, ConfigError, Scheme, Source, parse_duration, parse_endpoint, socket_path,
+    system_ca_file,
 };
 use crate::wire::auth::Secret;
 use std::ffi::OsString;
@@ -144,7 +145,7 @@ impl ClientBuilder {
     /// them. One reachable server is enough, because the client discovers the others. The default
     /// is `127.0.0.1:10000`.
     ///
-    /// An address can also be a URL. `http://` implies
+    /// An address can also be a URL. `http://` on every TCP address implies
     /// [`plaintext_password`](Self::plaintext_password), and `https://` implies TLS, by default
     /// with the CAs of the system. `unix://` and `unixs://` precede the path of a Unix socket.
     pub fn endpoints<E: Into<Endpoint>>(mut self, endpoints: impl IntoIterator<Item = E>) -> Self {
@@ -265,11 +266,12 @@ impl ClientBuilder {
     /// `KVCTL_FENCE`.
     pub fn build(self) -> Result<Client, Error> {
         let ClientBuilder { mut options, mut tls, configured_tls, inherited_fences, .. } = self;
-        let mut schemes = Vec::new();
+        let (mut schemes, mut has_bare_address) = (Vec::new(), false);
         for endpoint in &mut options.endpoints {
             let scheme;
             (endpoint.address, scheme) = address("the address", &endpoint.address)?;
             schemes.extend(scheme);
+            has_bare_address |= scheme.is_none() && socket_path(&endpoint.address).is_none();
         }
         let [has_http, has_https] = [Scheme::Http, Scheme::Https].map(|it| schemes.contains(&it));
         if let Some((configured, dial)) = configured_tls
@@ -288,8 +290,9 @@ impl ClientBuilder {
                  the certificates and the other https:// addresses",
             ));
         }
+        // The permission extends to discovered servers, so every listed address must give it.
         security.allows_plaintext_password |=
-            has_http || self.file_chooses_plaintext && !security.has_tls();
+            has_http && !has_bare_address || self.file_chooses_plaintext && !security.has_tls();
         let fences = parse_fences(&inherited_fences).map_err(Error::usage)?;
         let client = Client { transport: Transport::new(options)?, fences: Vec::new() };
         Ok(fences.into_iter().fold(client, |client, fence| client.fenced(fence)))

@@ -10,8 +10,8 @@ use std::sync::Arc;
 
 /// Why a password was not sent.
 pub(super) const PLAINTEXT_PASSWORD: &str = "the password was not sent, because it would cross the \
-    network in plaintext; give the CA with --cacert, or allow that with an http:// address or \
-    --plaintext-password";
+    network in plaintext; give the CA with --cacert, or allow that with http:// on every address \
+    or with --plaintext-password";
 
 /// The TLS settings and the login of a client. Clones share the certificates that were loaded.
 #[derive(Clone, Debug, Default)]
