@@ -1,5 +1,7 @@
 //! What other machines can reach with default settings.
 
+use std::fs;
+
 use verify::cluster::{Background, eventually};
 use verify::pki::{self, Ca};
 
@@ -151,19 +153,18 @@ pub(crate) fn tls_without_authentication_serves_only_local_clients() {
              kvctl auth enable'");
     let mut watches = [
         format!("curl -sSN -u root:secret {} -o events", get("/v1/watch?prefix=key")),
-        "kvctl --user root:secret --timeout 5s watch --prefix key -- touch changed".to_owned(),
+        "kvctl --user root:secret --timeout 60s watch --prefix key > changes".to_owned(),
     ]
     .map(|line| site.background(&line));
     eventually("both watches", LIMIT, || {
         site.ok("kvctl --user root:secret set key 3");
-        (site.sh("grep -q key events && rm changed").code == Some(0)).then_some(())
+        (site.sh("grep -q key events && grep -q key changes").code == Some(0)).then_some(())
     });
-    site.ok("kvctl --user root:secret auth disable");
+    site.ok("kvctl --user root:secret auth disable && ssh 10.0.0.1 kvctl set key-without-auth 4");
     watches[0].wait();
     is_closed();
-    site.ok("rm -f changed; ssh 10.0.0.1 kvctl set key 4");
-    is_closed();
-    assert!(!site.path(ADMIN, "changed").exists());
+    let changes = fs::read_to_string(site.path(ADMIN, "changes")).unwrap();
+    assert!(!changes.contains("key-without-auth"), "{changes}");
 
     // etcd serves anyone at an https URL without a CA.
     let flags = "--listen-client-urls https://10.0.0.3:2379 --cert-file certs/s1.crt \
@@ -186,7 +187,12 @@ pub(crate) fn a_password_crosses_the_network_in_plaintext_only_on_request() {
 
     let set = "--user root:secret set key value";
     without_file(&format!("-e 10.0.0.1:10000 {set}")).expect_text(6, NOT_SENT);
-    for allowed in ["-e http://10.0.0.1:10000", "-e 10.0.0.1:10000 --plaintext-password"] {
+    without_file(&format!("-e http://127.0.0.1:9,10.0.0.1:10000 {set}")).expect_text(6, NOT_SENT);
+    for allowed in [
+        "-e http://10.0.0.1:10000",
+        "-e http://10.0.0.1:10000,unix://absent.sock",
+        "-e 10.0.0.1:10000 --plaintext-password",
+    ] {
         without_file(&format!("{allowed} {set}")).expect_code(0);
         without_file(&format!("{allowed} --user root:secret lock l -- kvctl get key"))
             .expect_code(0);

@@ -2,18 +2,13 @@
 
 use std::cell::Cell;
 use std::rc::Rc;
-use std::time::Duration;
 
 use http::Request;
 use kvstore::frontend::ConnectionSlot;
 use kvstore::service::Caller;
-use tokio::time::sleep;
 
 use crate::browser::Channel;
 use crate::router::Router;
-
-/// The time in which the client that has disabled auth gets its response.
-const LAST_RESPONSES_TIME: Duration = Duration::from_secs(1);
 
 pub(super) struct Connection {
     pub(super) router: Rc<Router>,
@@ -61,11 +56,7 @@ impl Connection {
             return self.slot.evicted().await;
         }
         // Streams that began with a login must not outlive auth.
-        let auth_ended = Box::pin(async {
-            self.router.worker.handle.wait_until(|state| state.is_auth_enabled).await;
-            self.router.worker.handle.wait_until(|state| !state.is_auth_enabled).await;
-            sleep(LAST_RESPONSES_TIME).await;
-        });
+        let auth_ended = Box::pin(self.router.worker.handle.auth_ended());
         tokio::select! {
             () = self.slot.evicted() => {}
             () = auth_ended => {}

@@ -206,6 +206,15 @@ impl Handle {
         self.shared.state.wait_until(holds).await
     }
 
+    /// Completes when a connection that is served only while auth is enabled must close.
+    pub async fn auth_ended(&self) {
+        /// The time for responses in flight, such as that to `auth disable`.
+        const LAST_RESPONSES_TIME: Duration = Duration::from_secs(1);
+        self.wait_until(|state| state.is_auth_enabled).await;
+        self.wait_until(|state| !state.is_auth_enabled).await;
+        tokio::time::sleep(LAST_RESPONSES_TIME).await;
+    }
+
     /// Subscribes to the records that the server logs from now on. They contain paths and
     /// addresses, so a front end must authorize its client first.
     #[doc(hidden)]

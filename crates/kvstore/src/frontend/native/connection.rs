@@ -53,6 +53,8 @@ pub(super) struct ClientConnection {
     pub(super) socket: BufferedSocket,
     /// The feature level whose requests and responses its protocol version has.
     pub(super) level: FeatureLevel,
+    /// Whether it may be served only while auth is enabled.
+    needs_auth: bool,
     /// Its caller is its certificate, or its latest login.
     sender: RefCell<Rc<Sender>>,
     /// Requests that have no response yet.
@@ -73,11 +75,17 @@ pub(super) struct ClientConnection {
 }
 
 impl ClientConnection {
-    pub(super) fn new(socket: BufferedSocket, level: FeatureLevel, sender: Sender) -> Rc<Self> {
+    pub(super) fn new(
+        socket: BufferedSocket,
+        level: FeatureLevel,
+        sender: Sender,
+        needs_auth: bool,
+    ) -> Rc<Self> {
         let (paused, is_to_flush) = (Cell::new(false), Cell::new(false));
         Rc::new(Self {
             socket,
             level,
+            needs_auth,
             sender: RefCell::new(Rc::new(sender)),
             in_flight: Cell::new(0),
             streams: Cell::new(0),
@@ -88,6 +96,11 @@ impl ClientConnection {
             paused,
             is_to_flush,
         })
+    }
+
+    /// Whether it may send requests and receive events.
+    pub(super) fn is_admitted(&self) -> bool {
+        !self.needs_auth || self.sender.borrow().handle.state().is_auth_enabled
     }
 
     pub(super) fn caller(&self) -> Ref<'_, Caller> {

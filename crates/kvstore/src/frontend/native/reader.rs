@@ -67,12 +67,15 @@ impl Native {
     pub(in crate::frontend) fn serve(self: &Rc<Self>, client: NewClient<BufferedSocket>) {
         let NewClient { socket, input, level, caller, needs_auth, address, permit } = client;
         let sender = Sender { handle: self.handle.for_client(Some(address)), caller };
-        let (native, client) = (Rc::clone(self), ClientConnection::new(socket, level, sender));
+        let native = Rc::clone(self);
+        let client = ClientConnection::new(socket, level, sender, needs_auth);
         let key = self.clients.add(&client);
         spawn_local(async move {
-            let is_admitted = || !needs_auth || native.handle.state().is_auth_enabled;
-            // Whatever the error, the client is gone and cannot be told.
-            let _ = native.read_requests(&client, input, is_admitted).await;
+            tokio::select! {
+                // Whatever the error, the client is gone and cannot be told.
+                _ = native.read_requests(&client, input) => {}
+                () = native.handle.auth_ended(), if needs_auth => {}
+            }
             client.socket.close();
             native.clients.remove(key);
             drop(permit);
@@ -83,10 +86,9 @@ impl Native {
         &self,
         client: &Rc<ClientConnection>,
         mut input: BytesMut,
-        is_admitted: impl Fn() -> bool,
     ) -> io::Result<()> {
         let (socket, mut next_expiry) = (&client.socket, Instant::now());
-        while !socket.is_closed() && (input.is_empty() || is_admitted()) {
+        while !socket.is_closed() && (input.is_empty() || client.is_admitted()) {
             if client.has_deferred() {
                 self.serve_deferred(client, &mut next_expiry).await?;
                 continue;

@@ -56,7 +56,7 @@ impl Native {
 
 impl Subscriber for NativeSubscriber {
     fn readiness(&self) -> Readiness {
-        match self.client.upgrade().filter(|client| !client.socket.is_closed()) {
+        match self.client.upgrade().filter(|it| !it.socket.is_closed() && it.is_admitted()) {
             Some(client) if client.has_room() => Readiness::Ready,
             Some(_) => Readiness::Blocked,
             None => Readiness::Gone,
