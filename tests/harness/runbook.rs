@@ -152,6 +152,8 @@ impl Site {
     pub fn localize(&self, text: &str) -> String {
         let text = text.replace(RUNBOOK_PREFIX, &self.prefix);
         let text = text.replace("/etc/", "etc/").replace("/var/", "var/");
+        // In the configuration file, a relative path starts at `etc/kvctl`.
+        let text = text.replace("data = \"var/", "data = \"../../var/");
         let is_outside = |word: &&str| word.starts_with('/') && *word != "/dev/null";
         let outside = text.split([' ', '\n', '"', '\'', '=', '>']).find(is_outside);
         assert_eq!(outside, None, "this path would be outside of the site");

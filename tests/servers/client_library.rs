@@ -73,7 +73,7 @@ async fn calls_read_and_write_what_they_say() {
 
 #[test]
 fn what_makes_no_sense_is_refused_at_once() {
-    for wrong in ["", "10.0.0.1", "http://10.0.0.1:10000", "a:1,,b:2", "a:0"] {
+    for wrong in ["", "10.0.0.1", "ftp://10.0.0.1:10000", "a:1,,b:2", "a:0"] {
         let error = Client::connect(wrong).unwrap_err();
         assert_eq!(error.kind(), ErrorKind::Usage, "{wrong}");
         assert!(error.to_string().contains("; use "), "{error}");

@@ -181,7 +181,8 @@ fn both_sides_of_a_dispute_refuse_until_the_third_voter_decides() {
     let (mut cluster, [altered, intact, third]) = in_dispute(started(3, ""));
     [&altered, &intact].into_iter().for_each(|id| assert_refuses(&cluster, id));
     cluster.sh("kvctl get key --timeout 3s").expect_text(7, DIFFERS);
-    cluster.sh("kvctl health").expect_code(17).expect_output("has data that differs");
+    let health = cluster.sh("kvctl health").expect_code(17).stdout;
+    assert!(health.contains("has data that differs"), "{health}");
     cluster.sh(&format!("kvctl member replace {third} s4")).expect_text(6, "cannot add a member");
     cluster.start(&third);
     wait_for_original_value(&cluster, &intact);

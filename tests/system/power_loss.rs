@@ -76,6 +76,11 @@ impl Volume {
         eventually("the unmount", LIMIT, || {
             Command::new("umount").arg(self.root()).status().unwrap().success().then_some(())
         });
+        // Another test's mount namespace can keep the old file system alive. Mounting the same
+        // file again would then return that one, which is shut down.
+        let copy = self.0.path().join("copy");
+        run(Command::new("cp").arg("--sparse=always").args([&self.image(), &copy]));
+        fs::rename(copy, self.image()).unwrap();
         self.mount();
     }
 }

@@ -148,6 +148,9 @@ impl Call<'_> {
         if error.outcome == RequestOutcome::Unknown {
             attempts.note_unanswered(pooled.server());
         }
+        if let Some(refusal) = refusal_of_leader(&error, pooled) {
+            attempts.refusal = Some(Box::new(refusal));
+        }
         let refused = ClientError::Refused {
             code: error.code,
             text: error.text,
@@ -156,14 +159,6 @@ impl Call<'_> {
         };
         if !self.kind.is_repeatable() && error.outcome == RequestOutcome::Unknown {
             return Retry::Stop(CallResult::Failed(refused));
-        }
-        // If the leader itself is not ready, its reason explains more than a search for the leader.
-        let is_leader = error.server.is_some_and(|server| server.role == ServerRole::Leader);
-        if error.code == ErrorCode::NotReady && is_leader {
-            let (text, server) = (attempts.why.clone(), pooled.server());
-            let refusal =
-                ClientError::Refused { code: ErrorCode::NoLeader, text, server, leader: None };
-            attempts.refusal = Some(Box::new(refusal));
         }
         match error.code {
             ErrorCode::NotLeader if self.inner.options.redirect == Redirect::Never => {
@@ -372,4 +367,15 @@ impl Call<'_> {
         let why = if why.is_empty() { "no server could be reached".to_owned() } else { why };
         Some(ClientError::Unknown { request, sent_to: attempts.unanswered.clone(), why })
     }
+}
+
+/// If the leader itself is not ready, its reason explains more than a search for the leader.
+fn refusal_of_leader(error: &ErrorReply, pooled: &PooledConnection) -> Option<ClientError> {
+    let is_leader = error.server.is_some_and(|server| server.role == ServerRole::Leader);
+    (error.code == ErrorCode::NotReady && is_leader).then(|| ClientError::Refused {
+        code: ErrorCode::NoLeader,
+        text: error.text.clone(),
+        server: pooled.server(),
+        leader: None,
+    })
 }

@@ -125,8 +125,8 @@ impl Comparison {
         }
     }
 
-    /// Requests or starts a comparison if one is due, and hands over the leadership of a server that
-    /// has lost one. Returns a store whose digest the caller must pass to
+    /// Requests or starts a comparison if one is due, and hands over the leadership of a server
+    /// that has lost one. Returns a store whose digest the caller must pass to
     /// [`on_computed`](Self::on_computed).
     pub fn poll(
         &mut self,

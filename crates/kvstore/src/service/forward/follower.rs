@@ -145,23 +145,23 @@ impl<R: Requester> Service<R> {
         let Some(forwarded) = self.forwarder.remove(id) else { return };
         let Forwarded { requester, request, undecided, .. } = forwarded;
         // A wrong state may refuse a session that the other members have accepted.
-        let result =
-            match session_refusal(applied).filter(|_| refusal::check_quarantine(host).is_ok()) {
-                None => {
-                    let Operation::Propose(proposal) = request.operation else { return };
-                    self.result_of(host, proposal.command, (index, applied), pinned)
-                        .and_then(with_results)
+        let refused = session_refusal(applied).filter(|_| refusal::check_quarantine(host).is_ok());
+        let result = match refused {
+            None => {
+                let Operation::Propose(proposal) = request.operation else { return };
+                self.result_of(host, proposal.command, (index, applied), pinned)
+                    .and_then(with_results)
+            }
+            Some(refusal) => {
+                self.forwarder.retire_session(tag);
+                // If this entry is the only attempt, the write can start again in a new session.
+                if undecided.len() == 1 {
+                    return self.forwarder.insert(requester, request);
                 }
-                Some(refusal) => {
-                    self.forwarder.retire_session(tag);
-                    // If this entry is the only attempt, the write can start again in a new session.
-                    if undecided.len() == 1 {
-                        return self.forwarder.insert(requester, request);
-                    }
-                    let message = format!("the write may or may not have been applied: {refusal}");
-                    Err(ServiceError::unknown(ErrorKind::Timeout, message))
-                }
-            };
+                let message = format!("the write may or may not have been applied: {refusal}");
+                Err(ServiceError::unknown(ErrorKind::Timeout, message))
+            }
+        };
         self.respond_locally(host, requester, result);
     }
 
