@@ -12,6 +12,7 @@ use wal::disk::is_exhaustion;
 use super::local::LocalMember;
 use super::peer::repair::fetch;
 use super::state::SharedServer;
+use super::warnings::disk_space::removed_log;
 use crate::store::{Record, Store};
 
 /// The least time between two files.
@@ -95,6 +96,10 @@ fn names_for_log(local: &LocalMember, versions: &[&Record]) -> String {
 }
 
 fn advice(local: &LocalMember) -> String {
+    // Stopping such a server would lose the values that it still has in memory.
+    if let Some(text) = removed_log(local) {
+        return text;
+    }
     let overwrite = "overwrite or delete the keys and compact the history";
     match other_members(local).is_empty() {
         true => {

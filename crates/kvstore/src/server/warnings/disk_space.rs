@@ -35,9 +35,9 @@ pub(crate) fn no_space(local: &LocalMember) -> String {
 pub(crate) fn removed_log(local: &LocalMember) -> Option<String> {
     local.node().filter(|node| node.is_log_removed())?;
     Some(format!(
-        "the log of {} in {} was removed, so it refuses all writes and has the only copy of the \
-         data in memory. Before you stop it, run `kvctl snapshot save FILE`; then restore that \
-         file",
+        "the log of {} in {} was removed, so it refuses all writes. If you can move the files \
+         back, do so and restart it. Otherwise do not stop it, because its memory has the only \
+         copy of the data: run `kvctl snapshot save FILE`, and then restore that file",
         local.me.id,
         local.settings.data_path().display(),
     ))
