@@ -151,7 +151,7 @@ impl EventLoop {
         server.meter.on_queued_writes(now, self.service.queued_writes());
         if let Some(slow) = server.recorder.take_slow_request() {
             let shows_keys = server.local.store().is_some_and(|it| !it.auth().is_enabled())
-                && server.local.running_mut().is_some_and(|it| it.check_auth_is_current().is_ok());
+                && server.local.has_current_auth();
             server.events.log(server.meter.slow_request_record(slow, shows_keys));
         }
         server.check_leader_silence();

@@ -116,7 +116,13 @@ impl Host for Server {
                 let expiries = self.tls.as_ref().map(|tls| tls.credentials().expiries.clone());
                 Report::Certificates(CertificateReport(expiries.unwrap_or_default()))
             }
-            Inspection::Details => Report::Details(Box::new(self.detail_report())),
+            Inspection::Details => {
+                let mut report = self.detail_report();
+                if !report.damaged_keys.is_empty() && !self.local.has_current_auth() {
+                    report.damaged_keys.clear();
+                }
+                Report::Details(Box::new(report))
+            }
             Inspection::Metrics => Report::Metrics(Box::new(self.metrics())),
             Inspection::Overview(reports) => Report::Overview(self.overview(reports)),
             Inspection::Activity(reports) => self.activity(reports)?,

@@ -158,6 +158,12 @@ impl LocalMember {
         self.replica()?.machine().map(Machine::store)
     }
 
+    /// Whether the store has the latest users and roles of the log. After a restart it may not, and
+    /// could then allow what the cluster forbids.
+    pub(super) fn has_current_auth(&mut self) -> bool {
+        self.running_mut().is_some_and(|running| running.check_auth_is_current().is_ok())
+    }
+
     /// The level of the cluster, as far as this server has applied the log.
     pub(super) fn level(&self) -> FeatureLevel {
         self.store().map_or(FeatureLevel::BASE, Store::level)

@@ -73,8 +73,8 @@ pub(super) async fn repair(server: SharedServer) {
             warn(format!("damaged values that were repaired: {}", damaged.len() - failed_count));
         }
         if failed_count > 0 && failed_count != reported_count {
-            let local = &server.borrow().local;
-            let (names, advice) = (names_for_log(local, &failed), advice(local));
+            let names = names_for_log(&mut server.borrow_mut().local, &failed);
+            let advice = advice(&server.borrow().local);
             warn(format!(
                 "damaged values of which no reachable member has a copy: {failed_count} ({names}); \
                  {advice}"
@@ -86,8 +86,8 @@ pub(super) async fn repair(server: SharedServer) {
 }
 
 /// With authentication, the server logs no keys, because the log has no access control per key.
-fn names_for_log(local: &LocalMember, versions: &[&Record]) -> String {
-    if local.store().is_none_or(|store| store.auth().is_enabled()) {
+fn names_for_log(local: &mut LocalMember, versions: &[&Record]) -> String {
+    if local.store().is_none_or(|store| store.auth().is_enabled()) || !local.has_current_auth() {
         return "`kvctl status` shows their keys to users who may read them".to_owned();
     }
     let labels = versions.iter().take(LOGGED_KEYS_MAX).map(|version| version.label());
