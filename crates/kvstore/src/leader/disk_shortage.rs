@@ -50,6 +50,8 @@ pub(super) struct DiskShortage {
     /// When the log last lacked space.
     full_at: Option<Duration>,
     period: Option<Period>,
+    /// Whether the last observation belongs to the period.
+    is_short: bool,
     next_step_at: Duration,
 }
 
@@ -88,7 +90,7 @@ impl DiskShortage {
 
     /// The size to which the history must be compacted now, if it must. The caller compacts it.
     pub(super) fn take_target(&mut self, compaction: Compaction, now: Duration) -> Option<u64> {
-        let (disk, period) = (self.disk, self.period.filter(|it| it.last_seen == now)?);
+        let (disk, period) = (self.disk, self.period.filter(|_| self.is_short)?);
         // Deletes must not use up the space that the compaction itself needs.
         if period.deleted_keys >= URGENT_DELETES_MIN
             && disk.free_bytes < period.reserved_bytes_max / 2
@@ -124,7 +126,8 @@ impl DiskShortage {
         let was_full = self.full_at.is_some_and(|at| now.saturating_sub(at) <= AFTERMATH);
         let has_deletes = deleted > 0 || self.period.is_some_and(|it| it.deleted_keys > 0);
         let is_full = disk.is_nearly_full || disk.is_low && was_full && has_deletes;
-        if !disk.lacks_space && !is_full {
+        self.is_short = disk.lacks_space || is_full;
+        if !self.is_short {
             return;
         }
         let period = self.period.get_or_insert(Period { began: now, ..Period::default() });
@@ -206,6 +209,16 @@ mod tests {
     fn nothing_is_discarded_that_would_free_too_little() {
         assert_eq!(targets("nnntnnnn", Compaction::Auto, 9 * WORTH), []);
         assert_eq!(targets("ffftffff", Compaction::Auto, WORTH - 1), []);
+    }
+
+    #[test]
+    fn a_shortage_that_ends_within_one_reading_of_the_clock_discards_nothing() {
+        let mut shortage = DiskShortage::default();
+        let full = DiskState { lacks_space: true, ..DiskState::default() };
+        (0..=2).for_each(|second| shortage.update(full, Duration::from_secs(second)));
+        shortage.period.as_mut().unwrap().deleted_bytes = WORTH;
+        shortage.update(DiskState::default(), WAIT);
+        assert_eq!(shortage.take_target(Compaction::Auto, WAIT), None);
     }
 
     #[test]
