@@ -15,7 +15,7 @@ set -u
 name=$1
 shift
 
-error=$(kvctl set "cron/$name/$(date +%F)" "$(uname -n)" --if-absent --ttl 2d 2>&1) && exec "$@"
+error=$(kvctl set --if-absent --ttl 2d -- "cron/$name/$(date +%F)" "$(uname -n)" 2>&1) && exec "$@"
 code=$?
 [ $code = 5 ] && exit 0 # Another machine claimed this date.
 echo "the job was not started: $error" >&2

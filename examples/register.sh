@@ -20,7 +20,7 @@ renew() {
 while :; do
     if "$@" && ! renew; then
         lease=$(kvctl lease grant "$ttl" -o value) &&
-            kvctl -q set "$key" "$address" --lease "$lease" || lease=
+            kvctl -q set --lease "$lease" -- "$key" "$address" || lease=
     fi
     sleep $(((ttl + 4) / 5))
 done

@@ -211,7 +211,32 @@ fn a_value_that_begins_with_an_at_sign_can_be_stored_as_the_message_says() {
         shell.run(&line, cluster.directory()).expect_code(0);
         cluster.kvctl(&["del", "k"]).expect_code(0);
     }
-    assert!(cluster.kvctl(&["help", "set"]).stdout.contains("printf %s @daily | kvctl set"));
+}
+
+#[test]
+fn a_value_after_the_separator_or_of_a_put_reads_no_file_and_no_input() {
+    let cluster = Cluster::started(KVCTL, 1);
+    cluster.sh("printf secret > file").expect_code(0);
+    let stored = |write: &str| {
+        let line = format!("kvctl -q set k old && echo input | {write} && kvctl get k -o value");
+        cluster.sh(&line).expect_code(0).stdout
+    };
+    for value in ["@file", "-"] {
+        for write in ["set -- k", "set k --", "put k"] {
+            let write = format!("{write} {value}");
+            assert_eq!(stored(&format!("kvctl -q {write}")), value, "{write}");
+            assert_eq!(stored(&format!("kvctl -q txn --text '{write}'")), value, "{write}");
+            assert_eq!(stored(&format!("echo '{write}' | kvctl -q shell")), value, "{write}");
+        }
+        assert_eq!(stored(&format!("kvctl -q cas -- k old {value}")), value);
+    }
+    for write in ["set k @file", "set k @file --", "cas k old @file", "txn --text 'set k @file'"] {
+        assert_eq!(stored(&format!("kvctl -q {write}")), "secret", "{write}");
+    }
+    let dashed = cluster.sh("kvctl -q set -5 @file && kvctl get -5 -o value");
+    assert_eq!(dashed.expect_code(0).stdout, "secret");
+    let hint = cluster.sh("kvctl set -x @file").expect_code(2).stderr;
+    assert!(!hint.contains("-- -x @file"), "{hint}");
 }
 
 #[test]

@@ -10,6 +10,7 @@ use clap::{Arg, ArgAction, Command};
 
 use super::credentials::{before_colon, without_passwords};
 use super::other_stores;
+use super::values::ValueSource;
 use crate::output::visible;
 use crate::quote::quoted;
 
@@ -53,6 +54,8 @@ pub(super) struct CommandLine<'c> {
     /// The command that the words lead to, and the names on the way to it.
     command: &'c Command,
     path: Vec<&'c str>,
+    /// Whether the command was typed as `put`, which is etcdctl's name for `set`.
+    is_put: bool,
     /// The options that were typed, in their order.
     options: Vec<&'c Arg>,
     /// How many values the last option still takes.
@@ -74,6 +77,7 @@ impl<'c> CommandLine<'c> {
             program,
             command: parser,
             path: Vec::new(),
+            is_put: false,
             options: Vec::new(),
             expected: 0,
             asks_for_help: false,
@@ -109,6 +113,7 @@ impl<'c> CommandLine<'c> {
         match self.command.find_subcommand(word).filter(|_| !self.has_operand()) {
             Some(part) => {
                 self.command = part;
+                self.is_put = word == "put";
                 self.path.push(part.get_name());
                 Role::Command
             }
@@ -194,6 +199,13 @@ impl<'c> CommandLine<'c> {
     /// Whether help is asked for, beyond doubt.
     pub(super) fn asks_for_help(&self) -> bool {
         self.asks_for_help
+    }
+
+    /// Whether the last operand is text, even if it looks like `-` or `@FILE`. A script can then
+    /// pass any value without sending a file or its own input.
+    pub(super) fn has_literal_value(&self) -> bool {
+        let mut from_separator = self.words.iter().skip_while(|(role, _)| *role != Role::Separator);
+        self.is_put || from_separator.nth(1).is_some()
     }
 
     /// The command, as the help calls it: `wal verify` is two words.
@@ -436,10 +448,12 @@ impl<'c> CommandLine<'c> {
     }
 
     /// `: ` and the line as it is typed if the word at `at` is an operand; nothing if there would
-    /// be more of them than the command takes.
+    /// be more of them than the command takes, or if `--` would turn a later `@FILE` into text.
     fn with_operand(&self, at: usize) -> String {
         let operands = self.command.get_positionals().count();
+        let mut later = self.words().skip(at + 1).map(|word| ValueSource::from(word.clone()));
         let words = match self.operands().len() < operands {
+            true if later.any(|it| !matches!(it, ValueSource::Inline(_))) => return String::new(),
             true => self.separated(at),
             // It takes the place of the only one.
             false if operands == 1 => {

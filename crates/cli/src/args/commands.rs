@@ -83,8 +83,8 @@ Examples:
   kvctl set motto 'easy to understand'
   kvctl set logo @logo.png              # read the value from a file
   date | kvctl set now -                # read the value from standard input
-  printf %s @daily | kvctl set job -    # a value that starts with @
-  kvctl set t -- --verbose              # a value that looks like an option
+  kvctl set -- \"$key\" \"$value\"          # in a script: any key and any value
+  kvctl set job -- @daily               # a value that starts with @ or -
   kvctl get a -o value | kvctl set b -  # an exact copy (plain get appends a newline)
   kvctl set leader me --if-absent
   kvctl set session/ana 1 --ttl 30s     # a key that expires
@@ -94,18 +94,16 @@ If a condition is not met, nothing is written and the command exits with code 5.
 of the write is unknown, the command prints a request ID and exits with code 8. Retry with
 --request and that ID; the write is applied at most once.
 
+After --, and with the spelling `put`, the value is stored as typed, even if it is - or @FILE.
+
 Empty standard input is an error, so that a failed command before a pipe erases no value. To
 accept it, use @/dev/stdin in place of -.")]
 pub(crate) struct SetArgs {
     /// Key to write
     #[arg(value_parser = values::raw(), add = Completes::Keys)]
     pub(crate) key: Bytes,
-    /// Value to store; - reads it from standard input, and @FILE reads it from a file
-    #[arg(
-        value_parser = values::value_source(),
-        allow_negative_numbers = true,
-        value_name = "VALUE|-|@FILE"
-    )]
+    /// Value to store; unless it follows --, - reads it from standard input and @FILE from a file
+    #[arg(allow_negative_numbers = true, value_name = "VALUE|-|@FILE")]
     pub(crate) value: ValueSource,
     /// Write only if the key does not exist
     #[arg(long, group = "condition")]
@@ -165,8 +163,9 @@ pub(crate) struct DelArgs {
 /// `cas`.
 #[derive(Args, Debug)]
 #[command(after_help = "\
-Example:
-  kvctl cas d 8 9                       # set d to 9 if it is 8; otherwise exit with code 5")]
+Examples:
+  kvctl cas d 8 9                       # set d to 9 if it is 8; otherwise exit with code 5
+  kvctl cas -- \"$key\" \"$old\" \"$new\"     # in a script: any key and any values")]
 pub(crate) struct CasArgs {
     /// Key to update
     #[arg(value_parser = values::raw(), add = Completes::Keys)]
@@ -174,13 +173,9 @@ pub(crate) struct CasArgs {
     /// Expected current value
     #[arg(value_parser = values::raw(), allow_negative_numbers = true)]
     pub(crate) old: Bytes,
-    /// New value; - reads it from standard input, and @FILE reads it from a file
-    #[arg(
-        value_parser = values::value_source(),
-        allow_negative_numbers = true,
-        value_name = "NEW|-|@FILE"
-    )]
-    pub(crate) new: ValueSource,
+    /// New value; unless it follows --, - reads it from standard input and @FILE from a file
+    #[arg(allow_negative_numbers = true, value_name = "NEW|-|@FILE")]
+    pub(crate) value: ValueSource,
     #[command(flatten)]
     pub(crate) expiry: ExpiryArgs,
     #[command(flatten)]

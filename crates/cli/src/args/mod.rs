@@ -421,6 +421,9 @@ fn matches(parser: clap::Command, line: &CommandLine<'_>) -> Result<ArgMatches, 
         "get" | "history" | "revert" | "watch" if line.has_dashed_bound() => {
             part.mut_arg("range", |range| range.allow_hyphen_values(true))
         }
+        "set" | "cas" if line.has_literal_value() => {
+            part.mut_arg("value", |value| value.value_parser(values::literal()))
+        }
         _ => part,
     });
     let words = line.clone().into_words()?;

@@ -28,8 +28,8 @@ pub(crate) enum ValueSource {
 }
 
 /// Tells a value from `-` and `@FILE`.
-pub(super) fn value_source() -> impl TypedValueParser<Value = ValueSource> {
-    OsStringValueParser::new().map(|text: OsString| {
+impl From<OsString> for ValueSource {
+    fn from(text: OsString) -> ValueSource {
         let bytes = text.into_vec();
         match bytes.as_slice() {
             b"-" => ValueSource::Stdin,
@@ -38,7 +38,12 @@ pub(super) fn value_source() -> impl TypedValueParser<Value = ValueSource> {
             }
             _ => ValueSource::Inline(Bytes::from(bytes)),
         }
-    })
+    }
+}
+
+/// A value that is never read from elsewhere.
+pub(super) fn literal() -> impl TypedValueParser<Value = ValueSource> {
+    raw().map(ValueSource::Inline)
 }
 
 /// A number of I/O threads.

@@ -71,6 +71,12 @@ impl TypedCommand {
         TypedCommand { words: words.collect(), ..self.clone() }
     }
 
+    /// The same command with its operands after `--`.
+    pub(super) fn with_literal_operands(&self) -> TypedCommand {
+        let operands = args::operands(&self.words).into_iter().filter_map(|at| self.words.get(at));
+        self.with_operands(&Vec::from_iter([&"--".into()].into_iter().chain(operands)))
+    }
+
     /// The same command, typed on a command line that gives it its value on standard input; `None`
     /// if the value is empty or too long for that, or no shell can write it.
     pub(super) fn with_piped(&self, value: &[u8]) -> Option<Vec<String>> {

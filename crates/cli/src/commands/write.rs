@@ -1,7 +1,6 @@
 //! `set`, `cas` and `del`: what changes something.
 
 use std::io::{self, IsTerminal, Read, Write};
-use std::os::unix::ffi::OsStrExt;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -136,7 +135,7 @@ pub(crate) async fn set(context: &CommandContext, args: SetArgs) -> Result<(), F
 
 /// `kvctl cas`.
 pub(crate) async fn cas(context: &CommandContext, args: CasArgs) -> Result<(), Failure> {
-    let value = read_value(context, args.new).await?;
+    let value = read_value(context, args.value).await?;
     let set = context.client().set(&args.key, value.clone()).if_value(args.old);
     put(context, args.key, &value, set, args.expiry, args.request).await
 }
@@ -272,24 +271,20 @@ pub(super) async fn read_ahead(
 ) -> Result<Option<Bytes>, Failure> {
     let source = match command {
         Command::Set(args) => &mut args.value,
-        Command::Cas(args) => &mut args.new,
+        Command::Cas(args) => &mut args.value,
         _ => return Ok(None),
     };
-    let (file, is_there_again) = match source {
+    let (is_file, is_there_again) = match source {
         ValueSource::Inline(_) => return Ok(None),
-        ValueSource::Stdin => (None, false),
-        ValueSource::File(path) => (Some(path.clone()), path.is_file()),
+        ValueSource::Stdin => (false, false),
+        ValueSource::File(path) => (true, path.is_file()),
     };
-    let value = read_value(context, source.clone()).await.map_err(|failure| {
-        let typed = file.map(|path| [b"@", path.as_os_str().as_bytes()].concat());
-        match typed.and_then(|value| line.with_piped(&value)) {
-            Some(piped) => failure.verbatim(format!(
-                "hint: a value that starts with @ is read from a file; to store it literally, \
-                 run:  {}",
-                piped.join(" ")
-            )),
-            None => failure,
-        }
+    let value = read_value(context, source.clone()).await.map_err(|failure| match is_file {
+        true => failure.verbatim(format!(
+            "hint: a value that starts with @ is read from a file; to store it literally, run:  {}",
+            line.with_literal_operands().typed().join(" ")
+        )),
+        false => failure,
     })?;
     *source = ValueSource::Inline(value.clone());
     Ok((!is_there_again).then_some(value))

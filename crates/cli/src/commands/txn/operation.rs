@@ -81,7 +81,10 @@ fn set(name: &Word<'_>, mut arguments: Arguments<'_>) -> Result<TxnOperation, Mi
         ));
     };
     arguments.refuse_surplus()?;
-    let value = match arguments.options.contains_key("--literal") {
+    let is_literal = arguments.is_last_operand_separated
+        || arguments.options.contains_key("--literal")
+        || name.typed.eq_ignore_ascii_case("put");
+    let value = match is_literal {
         true => value.into_bytes(),
         false => read_value(value)?,
     };
@@ -123,6 +126,8 @@ fn read_file(path: &str) -> io::Result<Bytes> {
 #[derive(Default)]
 pub(super) struct Arguments<'a> {
     operands: VecDeque<Word<'a>>,
+    /// Whether the last operand follows `--`.
+    is_last_operand_separated: bool,
     options: BTreeMap<&'static str, Vec<Word<'a>>>,
 }
 
@@ -157,6 +162,7 @@ impl<'a> Arguments<'a> {
                 return Err(word.mistake("is specified twice\nhint: remove one"));
             }
         }
+        arguments.is_last_operand_separated = words.peek().is_some();
         arguments.operands.extend(words);
         Ok(arguments)
     }
