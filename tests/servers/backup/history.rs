@@ -60,9 +60,35 @@ fn a_large_delete_is_found_after_a_compaction_and_undone() {
     let period = history(&format!("--from archive --since {time} --until {time} -o jsonl"));
     let period = period.stdout.lines().map(|it| serde_json::from_str::<Value>(it).unwrap());
     assert!(period.eq(changes.iter().filter(|it| it["time"] == time).cloned()));
+    // This archive starts before the first write, so it lacks nothing.
+    history("--from archive --since 2020-01-01T00:00:00Z").expect_code(0);
     history("--from archive --limit 3").expect_text(0, "continue with --rev 5");
 
     run_printed_command(&cluster, &listed).expect_output("29 created, 0 changed, 0 deleted");
+}
+
+#[test]
+fn a_period_that_reaches_outside_the_archive_fails_after_the_list() {
+    let cluster = started(1);
+    cluster.sh("kvctl set a 1 && kvctl set a 2").expect_code(0);
+    let (archive, _backup) = backing_up(&cluster, "");
+    let last = change(&cluster, &archive, "kvctl set a 3");
+    let history =
+        |options: &str| cluster.sh(&format!("kvctl -q history a --from archive {options}"));
+    let (listed, nothing) = (&["put\t4\ta\t3"][..], &[][..]);
+    for (options, code, expected) in [
+        ("", 0, listed),
+        ("--rev 4", 0, listed),
+        (&format!("--rev {}", last + 1), 0, nothing),
+        ("--rev 3", 13, listed),
+        ("--since 2020-01-01T00:00:00Z", 13, listed),
+        ("--until 2020-01-01T00:00:00Z", 13, nothing),
+        (&format!("--rev {}", last + 2), 6, nothing),
+        ("--since 2100-01-01T00:00:00Z", 6, nothing),
+        ("--until 2100-01-01T00:00:00Z", 6, listed),
+    ] {
+        assert_eq!(lines(&history(options).expect_code(code)), expected, "{options}");
+    }
 }
 
 #[test]

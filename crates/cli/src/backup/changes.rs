@@ -45,7 +45,7 @@ pub(crate) struct Coverage {
     pub(crate) last: Moment,
     /// The archive has all changes until this time.
     pub(crate) until_ms: u64,
-    /// The failure to report at the end, if damage or a gap may have hidden changes.
+    /// The failure to report at the end, if the archive may lack changes of the period.
     pub(crate) incomplete: Option<Failure>,
 }
 
@@ -55,6 +55,21 @@ impl ChangeQuery {
     /// Whether the changes up to this moment precede those that are wanted.
     pub(crate) fn starts_after(&self, moment: Moment) -> bool {
         moment.revision < self.first_revision || moment.time_ms < self.since_ms
+    }
+
+    /// Whether a bound that the user has set reaches into the changes before this moment.
+    fn reaches_before(&self, first: Moment) -> bool {
+        let has_start = self.first_revision.0 > 0 || self.since_ms > 0;
+        // A new cluster has revision 1, so no change precedes that.
+        first.revision.0 > 1
+            && !self.starts_after(first)
+            && (has_start || self.until_ms < first.time_ms)
+    }
+
+    /// Whether a bound that the user has set is beyond the end of this range.
+    fn reaches_beyond(&self, range: &Range) -> bool {
+        let latest_ms = if self.until_ms == u64::MAX { self.since_ms } else { self.until_ms };
+        latest_ms > range.until_ms || self.first_revision.0 > range.last.revision.0 + 1
     }
 }
 
@@ -88,10 +103,13 @@ impl Reader<'_> {
         let (Some(oldest), Some(newest)) = (ranges.first(), ranges.last()) else {
             return Err(no_base_yet());
         };
-        if !query.starts_after(oldest.first) {
-            console.note(&format!("the archive starts at {}", describe(oldest.first)));
-        }
         let mut gaps = Vec::new();
+        let start = format!("the archive starts at {}", describe(oldest.first));
+        if query.reaches_before(oldest.first) {
+            gaps.push(start);
+        } else if !query.starts_after(oldest.first) {
+            console.note(&start);
+        }
         for (place, range) in ranges.iter().enumerate() {
             if range.first.time_ms > query.until_ms || self.read_range(range)?.is_break() {
                 break;
@@ -113,12 +131,16 @@ impl Reader<'_> {
             Some(problem) => {
                 Some(explained(problem.clone().into()).hint(self.archive.verify_hint()))
             }
-            None if gaps.is_empty() => None,
-            None => {
-                let failure =
-                    Failure::new(Exit::Compacted, "the archive lacks a part of the period");
-                Some(explained(failure).hint("to exclude a gap, use --since, --until or --rev"))
-            }
+            None if !gaps.is_empty() => Some(
+                explained(Failure::new(Exit::Compacted, "the archive lacks a part of the period"))
+                    .hint("to exclude that part, use --since, --until or --rev"),
+            ),
+            None => query.reaches_beyond(newest).then(|| {
+                let (revision, time) = (newest.last.revision, local(newest.until_ms));
+                explained(Failure::new(Exit::Refused, "the archive ends before the period does"))
+                    .detail(format!("it is complete until {time}, at revision {revision}"))
+                    .hint("choose an earlier period, or check that `kvctl backup run` is running")
+            }),
         };
         Ok(Coverage {
             first: oldest.first,
