@@ -48,7 +48,7 @@ fn what_is_exported_is_imported_byte_for_byte() {
 fn the_last_line_wins_leases_are_skipped_and_a_dry_run_writes_nothing() {
     let cluster = started(1);
     printed(&cluster, "kvctl set old 0");
-    let leased = r#"{"key":"lock","value":"me","lease":"1f"}"#;
+    let leased = r#"{"key":"lock/1f","value":"me","lease":"1f"}"#;
     write(&cluster, "in", [&line("a", "1"), &line("old", "1"), &line("a", "2"), leased].concat());
     let plan = cluster.sh("kvctl import in --dry-run -o json").expect_code(0).json();
     assert_eq!((&plan["replaced"], &plan["skipped_leases"]), (&json!(1), &json!(1)));
@@ -57,8 +57,29 @@ fn the_last_line_wins_leases_are_skipped_and_a_dry_run_writes_nothing() {
     let done = printed(&cluster, "kvctl import in --if-absent");
     assert!(done.ends_with("2 unchanged, 1 with a lease skipped\n"), "{done}");
     assert_eq!(all(), "a\t1\nold\t0\n");
-    cluster.sh("kvctl -q import in").expect_text(0, "skipped 1 key attached to a lease");
+    printed(&cluster, "kvctl -q import in");
     assert_eq!(all(), "a\t2\nold\t1\n");
+}
+
+#[test]
+fn skipping_a_key_with_a_ttl_fails_unless_it_is_a_lock_or_a_registration() {
+    let cluster = started(1);
+    printed(&cluster, "kvctl set plain 1 && kvctl set services/web 1 --ttl 5m");
+    let locked = |line: &str| cluster.sh(&format!("kvctl lock job --ttl 1h -- sh -c '{line}'"));
+    let complete = locked("kvctl export").expect_text(0, "skipped 2 keys").stdout;
+    locked("kvctl show job -o jsonl | kvctl import -").expect_code(0);
+
+    let revision = printed(&cluster, "kvctl set token 1 --ttl 7d -o value");
+    assert_eq!(cluster.sh("kvctl -q export").expect_text(5, "TTL is 604800s").stdout, complete);
+    assert_eq!(printed(&cluster, "kvctl export --skip-leased"), complete);
+
+    printed(&cluster, "kvctl show -o jsonl > in && kvctl del --prefix '' --yes");
+    cluster.sh(&format!("kvctl export --rev {revision}")).expect_text(5, "TTL is unknown");
+    for import in ["import in --dry-run", "-q import - < in"] {
+        cluster.sh(&format!("kvctl {import}")).expect_text(5, "skipped 2 keys attached to a lease");
+    }
+    assert_eq!(printed(&cluster, "kvctl get --prefix ''"), "plain\t1\n");
+    printed(&cluster, "kvctl import in --skip-leased");
 }
 
 #[test]

@@ -84,8 +84,8 @@ fn a_set_with_a_ttl_is_done_once_however_late_it_is_repeated() {
 fn an_export_leaves_out_keys_on_a_lease_and_a_restore_gives_them_their_full_time() {
     let (cluster, mut restored) = (started(1), stopped(1));
     output(&cluster, "kvctl set a 1 --ttl 1h && kvctl set b 2");
-    assert_eq!(cluster.sh("kvctl export").expect_text(0, "skipped 1 key").json()["key"], "b");
-    let imported = output(&cluster, "kvctl show -o jsonl | kvctl import -");
+    assert_eq!(cluster.sh("kvctl export").expect_text(5, "skipped 1 key").json()["key"], "b");
+    let imported = output(&cluster, "kvctl show -o jsonl | kvctl import - --skip-leased");
     assert!(imported.contains("1 with a lease skipped"), "{imported}");
     let remaining = |cluster: &Cluster| {
         cluster.sh("kvctl lease list -o jsonl").json()["remaining_seconds"].as_u64().unwrap()

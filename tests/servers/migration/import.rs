@@ -143,7 +143,7 @@ fn the_output_of_etcdctl_is_imported_byte_for_byte() {
         forms.iter().zip(["kvctl import in", "cat in | kvctl import -"].repeat(2))
     {
         write(&cluster, form);
-        let done = cluster.sh(command).expect_text(0, "MIGRATION.md");
+        let done = cluster.sh(command).expect_text(5, "--skip-leased");
         assert_eq!(
             done.stdout,
             "imported 5 entries: 4 created, 0 replaced, 1 with a lease skipped\n"
@@ -152,10 +152,10 @@ fn the_output_of_etcdctl_is_imported_byte_for_byte() {
     }
     write(&cluster, GATEWAY_PAGE);
     cluster.sh("cat in | kvctl import - -q").expect_text(1, "only some of the requested keys");
-    cluster.sh("kvctl import in --allow-partial").expect_code(0);
+    cluster.sh("kvctl import in --allow-partial --skip-leased").expect_code(0);
     assert_eq!(take_all(&cluster), json!(etcd_keys().as_array().unwrap()[..3]));
     write(&cluster, [GATEWAY_PAGE, ETCD].concat());
-    let pages = cluster.sh("kvctl import in --dry-run -o json").expect_code(0);
+    let pages = cluster.sh("kvctl import in --dry-run --skip-leased -o json").expect_code(0);
     assert_eq!((&pages.json()["format"], &pages.json()["lines"]), (&json!("etcd"), &json!(9)));
     assert!(!pages.stderr.contains("only some"), "{}", pages.stderr);
     write(&cluster, ETCD_NOTHING);
@@ -173,8 +173,26 @@ fn the_export_of_consul_is_imported_byte_for_byte() {
     ];
     for (export, keys) in [(CONSUL, &keys[..]), (CONSUL_API, &keys[..2])] {
         write(&cluster, export);
-        cluster.sh("kvctl import - < in").expect_text(0, "1 key has flags, which are not imported");
+        cluster.sh("kvctl import in").expect_text(2, "`app/flagged` has the flags 42");
+        assert_eq!(take_all(&cluster), json!([]));
+        printed(&cluster, "kvctl import - --drop-flags < in");
         assert_eq!(take_all(&cluster), json!(keys));
+    }
+}
+
+#[test]
+fn the_locks_of_etcd_and_consul_are_skipped_without_an_error() {
+    let cluster = started();
+    let consul = r#"[{"key":"job/.lock","flags":3304740253564472344,"value":""},
+        {"key":"rounded/.lock","flags":3304740253564472300,"value":""},
+        {"key":"semaphore/.lock","flags":16210313421097356768,"value":"e30="},
+        {"Key":"leader","Flags":0,"Value":"bWU=","Session":"adf4238a"}]"#;
+    // The key is `job/24f1a5f0c8d9e909`.
+    let etcd = r#"{"kvs":[{"key":"am9iLzI0ZjFhNWYwYzhkOWU5MDk=","lease":2662091308333132041}]}"#;
+    for (export, skipped) in [(consul, 4), (etcd, 1)] {
+        write(&cluster, export);
+        let done = cluster.sh("kvctl import in -o json").expect_code(0).json();
+        assert_eq!((&done["created"], &done["skipped_leases"]), (&json!(0), &json!(skipped)));
     }
 }
 
@@ -204,7 +222,7 @@ fn a_bad_export_is_refused_with_its_position_before_anything_is_written() {
     ];
     for (content, words) in cases {
         write(&cluster, content);
-        cluster.sh("kvctl import in").expect_text(2, words);
+        cluster.sh("kvctl import in --drop-flags").expect_text(2, words);
     }
     write(&cluster, ETCD_KEYS_ONLY);
     cluster.sh("cat in | kvctl import -").expect_text(2, "nothing was written");

@@ -36,8 +36,11 @@ Examples:
   kvctl export app/ --rev 17            # export the keys at revision 17
 
 The output is one JSON object per line, regardless of -o. All keys are read at the same revision,
-which -v prints. Keys attached to a lease are skipped, and their number is reported on stderr.
-If the export fails, its output is empty or ends inside a line, and import refuses it.
+which -v prints. If the scan fails, the output is empty or ends inside a line, and import
+refuses it.
+
+Keys with a lease are skipped, and their number is reported on stderr. The exit code is then 5,
+unless each of them belongs to a lock or has a TTL of at most 5 minutes, as a registration has.
 
 The --timeout option applies to each chunk of the response, not to the whole export. If the
 output is consumed slowly, the rest is buffered in a temporary file in TMPDIR. See
@@ -49,6 +52,9 @@ pub(crate) struct ExportArgs {
     /// When
     #[command(flatten)]
     pub(crate) at: RevisionArgs,
+    /// Exit with code 0 even if keys with a long TTL are skipped
+    #[arg(long)]
+    pub(crate) skip_leased: bool,
 }
 
 /// `import`.
@@ -64,9 +70,9 @@ Examples:
 
 The format is detected by content: the JSON Lines that export prints, such as
 `{\"key\":\"ana\",\"value\":\"4\"}`, the output of `etcdctl get -w json`, or that of
-`consul kv export`. Only keys and values are imported: keys get new revisions, and keys with a
-lease are skipped. To replace an etcd cluster, see MIGRATION.md in the manual. See also
-`kvctl help other-stores`.
+`consul kv export`. Only keys and values are imported, and keys get new revisions. Keys with a
+lease are skipped; unless all of them belong to locks, the exit code is then 5. To replace an etcd
+cluster, see MIGRATION.md in the manual. See also `kvctl help other-stores`.
 
 Values for the same key are written in order. A file is fully validated before the first write;
 input from a pipe is written as it arrives. If standard input is a terminal, the command prompts
@@ -85,6 +91,12 @@ pub(crate) struct ImportArgs {
     /// Do not rewrite a key that already has the value and no lease
     #[arg(long)]
     pub(crate) skip_unchanged: bool,
+    /// Exit with code 0 even if keys with a lease are skipped
+    #[arg(long)]
+    pub(crate) skip_leased: bool,
+    /// Import keys that have flags in Consul without these flags
+    #[arg(long)]
+    pub(crate) drop_flags: bool,
     /// Accept an etcd response without any value, which looks like that of --keys-only
     #[arg(long)]
     pub(crate) allow_empty_values: bool,

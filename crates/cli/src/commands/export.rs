@@ -5,15 +5,17 @@
 //! Until the scan is complete, the output ends inside a line. An export that fails or is killed
 //! therefore leaves invalid JSON, which `import` refuses.
 
+use std::collections::BTreeSet;
 use std::fs::File;
 use std::io::{self, Read, Seek, Write};
 use std::time::{Duration, Instant};
 
-use kvstore::ListStream;
+use kvstore::{ErrorKind, LeaseId, ListStream};
 use serde_json::json;
 use tokio::task::{JoinHandle, spawn_blocking};
 use tokio::time::timeout;
 
+use super::leased_keys::{is_lock_key, not_copied};
 use super::write::keys_in_words;
 use crate::args::ExportArgs;
 use crate::context::CommandContext;
@@ -27,12 +29,17 @@ const CHUNK_BYTES: usize = 1 << 20;
 /// A reader that takes longer for a chunk is slow. Servers wait 30 s.
 const CHUNK_TIMEOUT: Duration = Duration::from_secs(2);
 const LINE_END: &str = "}\n";
+/// A key with at most this TTL is not worth copying. Either a running program renews it, and
+/// creates it again in another cluster, or it is about to expire.
+const TRANSIENT_TTL_MAX: Duration = Duration::from_secs(5 * 60);
 
 /// A scan that is being printed.
 struct Export {
     stream: ListStream,
     /// So many keys were left out. Without their holders they would never expire.
     leased_keys: u64,
+    /// Their leases, except for those of locks.
+    leases: BTreeSet<LeaseId>,
     /// The end of the previous chunk's last line, with which the next chunk begins.
     held_back: Vec<u8>,
 }
@@ -44,7 +51,8 @@ pub(super) async fn run(context: &CommandContext, args: ExportArgs) -> Result<()
     let list = args.at.apply(context.client().list(&prefix));
     let stream = context.stream(&Selection::Prefix(prefix), list).await?;
     let beginning = stream.cursor();
-    let mut export = Export { stream, leased_keys: 0, held_back: Vec::new() };
+    let (leased_keys, leases, held_back) = Default::default();
+    let mut export = Export { stream, leased_keys, leases, held_back };
     let printed = print_all(&mut export, |stream| context.trace(stream.revision(), start)).await;
     if export.leased_keys > 0 {
         let text = format!("skipped {} attached to a lease", keys_in_words(export.leased_keys));
@@ -55,8 +63,26 @@ pub(super) async fn run(context: &CommandContext, args: ExportArgs) -> Result<()
             "no keys found; the argument is a key prefix, for example: kvctl export app/ > FILE",
         );
     }
-    printed
-        .map_err(|failure| failure.detail("the output is incomplete").hint("run the export again"))
+    printed.map_err(|failure| {
+        failure.detail("the output is incomplete").hint("run the export again")
+    })?;
+    if args.skip_leased {
+        return Ok(());
+    }
+    for id in export.leases {
+        let why = match context.client().lease_info(id).await {
+            Ok(lease) if lease.ttl <= TRANSIENT_TTL_MAX => continue,
+            Ok(lease) => format!("its TTL is {}s", lease.ttl.as_secs()),
+            // An earlier revision is often exported because its keys were deleted by mistake.
+            Err(it) if it.kind() == ErrorKind::LeaseLost && args.at.revision().is_none() => {
+                continue;
+            }
+            Err(error) => format!("its TTL is unknown: {error}"),
+        };
+        let what = format!("the output lacks keys with a lease, such as lease {id} ({why})");
+        return Err(not_copied(what));
+    }
+    Ok(())
 }
 
 async fn print_all(export: &mut Export, on_received: impl Fn(&ListStream)) -> Result<(), Failure> {
@@ -82,7 +108,10 @@ async fn next_chunk(export: &mut Export) -> Result<Option<Vec<u8>>, Failure> {
             return Ok((!chunk.is_empty()).then_some(chunk));
         };
         match entry.lease {
-            Some(_) => export.leased_keys += 1,
+            Some(id) => {
+                export.leased_keys += 1;
+                export.leases.extend((!is_lock_key(&entry.key, id)).then_some(id));
+            }
             None => key_output::print_line(&mut chunk, Format::Jsonl, &entry, Shown::Value)?,
         }
     }

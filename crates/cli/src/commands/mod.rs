@@ -16,6 +16,7 @@ mod interrupted;
 mod json_fields;
 mod leader;
 mod lease;
+mod leased_keys;
 pub(crate) mod log;
 mod member;
 mod quota;

@@ -18,6 +18,7 @@ use std::time::Duration;
 use indicatif::{ProgressBar, ProgressFinish, ProgressStyle};
 use serde_json::{Value, json};
 
+use super::leased_keys::not_copied;
 use super::write::keys_in_words;
 use crate::args::ImportArgs;
 use crate::context::{CommandContext, ask, can_ask};
@@ -70,13 +71,13 @@ pub(super) async fn run(
     } else if pipeline.format == Format::Etcd {
         context.note(ETCD_NOTE);
     }
-    if counts.skipped_leases > 0 && context.is_quiet() && !args.dry_run {
-        let text = format!("skipped {} attached to a lease", keys_in_words(counts.skipped_leases));
-        context.notice(&text, &json!({ "skipped_leases": counts.skipped_leases }));
-    }
     let summary =
         ImportSummary { counts, lines, format: pipeline.format, is_dry_run: args.dry_run };
-    if args.dry_run { context.answer(&summary) } else { context.confirm(&summary) }
+    if args.dry_run { context.answer(&summary) } else { context.confirm(&summary) }?;
+    match counts.skipped_leases - counts.skipped_locks {
+        keys if keys == 0 || args.skip_leased => Ok(()),
+        keys => Err(not_copied(format!("skipped {} attached to a lease", keys_in_words(keys)))),
+    }
 }
 
 fn action(args: &ImportArgs) -> Action {
@@ -201,6 +202,8 @@ fn stopped(
     let flags = [
         args.if_absent.then_some("--if-absent"),
         args.skip_unchanged.then_some("--skip-unchanged"),
+        args.skip_leased.then_some("--skip-leased"),
+        args.drop_flags.then_some("--drop-flags"),
         args.allow_empty_values.then_some("--allow-empty-values"),
         args.allow_partial.then_some("--allow-partial"),
     ];
@@ -234,7 +237,7 @@ struct ImportSummary {
 
 impl Answer for ImportSummary {
     fn text(&self, out: &mut dyn Write) -> io::Result<()> {
-        let Counts { created, replaced, unchanged, skipped_leases } = self.counts;
+        let Counts { created, replaced, unchanged, skipped_leases, .. } = self.counts;
         let verb = if self.is_dry_run { "dry run: would import" } else { "imported" };
         let lines = self.format.count(created + replaced + unchanged + skipped_leases);
         write!(out, "{verb} {lines}: {created} created, {replaced} replaced")?;

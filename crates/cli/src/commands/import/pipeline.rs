@@ -28,6 +28,8 @@ pub(super) struct Counts {
     pub(super) replaced: u64,
     pub(super) unchanged: u64,
     pub(super) skipped_leases: u64,
+    /// The keys of locks among `skipped_leases`.
+    pub(super) skipped_locks: u64,
 }
 
 enum PendingLine {
@@ -124,6 +126,7 @@ impl Pipeline {
         let line = match record {
             Record::Blank => PendingLine::Local(Effect::Blank),
             Record::Leased => PendingLine::Local(Effect::Skipped),
+            Record::Lock => PendingLine::Local(Effect::SkippedLock),
             Record::Set { key, value } => {
                 while !self.keys_in_flight.insert(key.clone()) {
                     self.complete_oldest().await?;
@@ -157,6 +160,10 @@ impl Pipeline {
             Ok(Effect::Replaced) => self.counts.replaced += 1,
             Ok(Effect::Unchanged) => self.counts.unchanged += 1,
             Ok(Effect::Skipped) => self.counts.skipped_leases += 1,
+            Ok(Effect::SkippedLock) => {
+                self.counts.skipped_leases += 1;
+                self.counts.skipped_locks += 1;
+            }
             Ok(Effect::Blank) => {}
             Err(failure) => {
                 self.has_unknown_outcome |= failure.exit() == Exit::Unknown;

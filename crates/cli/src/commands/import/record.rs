@@ -3,10 +3,12 @@
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
+use kvstore::LeaseId;
 use kvstore::store::command::CommandLimits;
 use serde_json::Value;
 
 use crate::commands::json_fields::{take_key, take_value};
+use crate::commands::leased_keys::is_lock_key;
 use crate::output::visible_short;
 
 /// The maximum length of a line or an entry. The largest key and value fit, with every byte escaped
@@ -23,8 +25,17 @@ pub(super) enum Record {
     Set { key: Bytes, value: Bytes },
     /// A key with a lease. Without its owner it would never expire, so it is skipped.
     Leased,
+    /// The key of a lock. It is skipped too, but no data is lost.
+    Lock,
     /// An empty line.
     Blank,
+}
+
+impl Record {
+    /// The record of a key with a lease, whose ID may be unreadable.
+    pub(super) fn leased(key: &[u8], lease: Option<LeaseId>) -> Record {
+        if lease.is_some_and(|id| is_lock_key(key, id)) { Record::Lock } else { Record::Leased }
+    }
 }
 
 /// Which records an import accepts.
@@ -37,6 +48,8 @@ pub(super) struct Rules {
     pub(super) allows_empty_values: bool,
     /// Whether etcd's output may end before its last page.
     pub(super) allows_partial: bool,
+    /// Whether Consul's keys may lose their flags.
+    pub(super) drops_flags: bool,
 }
 
 impl Rules {
@@ -76,8 +89,8 @@ pub(super) fn parse(line: &str, rules: &Rules) -> Result<Record, String> {
     }
     let key = take_key(&mut fields, "key")?;
     let value = take_value(&mut fields)?;
-    if fields.remove("lease").is_some_and(|lease| is_lease(&lease)) {
-        return Ok(Record::Leased);
+    if let Some(lease) = fields.remove("lease").filter(is_lease) {
+        return Ok(Record::leased(&key, lease.as_str().and_then(|id| id.parse().ok())));
     }
     // Such a field may change what the others mean.
     if let Some(name) = fields.keys().find(|name| !IGNORED_FIELDS.contains(&name.as_str())) {

@@ -35,6 +35,8 @@ pub(super) enum Effect {
     Unchanged,
     /// The line has a lease.
     Skipped,
+    /// The line is the key of a lock.
+    SkippedLock,
     /// The line is empty.
     Blank,
 }

@@ -63,6 +63,7 @@ impl Source {
             from_line: args.from_line,
             allows_empty_values: args.allow_empty_values,
             allows_partial: args.allow_partial,
+            drops_flags: args.drop_flags,
         };
         Ok(Source { file, path, start, rules })
     }

@@ -11,6 +11,7 @@ use tokio::task::spawn_blocking;
 use super::spool::{Action, Spool, Step};
 use crate::args::RevertArgs;
 use crate::backup::{Target, restore};
+use crate::commands::leased_keys::is_lock_key;
 use crate::context::CommandContext;
 use crate::exit::Exit;
 use crate::failure::Failure;
@@ -154,9 +155,8 @@ fn step_between(old: Option<Step>, new: Option<KeyValue>) -> Option<Step> {
     Some(Step { action, seen, ..old })
 }
 
-/// The key of a contender is `NAME/LEASE`.
 fn is_of_lock(step: &Step) -> bool {
-    step.lease.is_some_and(|id| step.key.ends_with(format!("/{id}").as_bytes()))
+    step.lease.is_some_and(|id| is_lock_key(&step.key, id))
 }
 
 /// This is a pass of its own, because a server ends a scan that is not read for long.

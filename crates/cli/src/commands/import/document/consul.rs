@@ -14,6 +14,10 @@ use crate::output::visible_short;
 /// How many keys with a replacement character are compared with later keys.
 const LOSSY_KEYS_MAX: usize = 100_000;
 
+/// The flags with which Consul's clients mark the keys of locks and semaphores: `LockFlagValue` and
+/// `SemaphoreFlagValue` of its Go package `api`.
+const LOCK_FLAGS: [u64; 2] = [0x2ddc_cbc0_58a5_0c18, 0xe0f6_9a2b_aa41_4de0];
+
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct Pair {
@@ -43,7 +47,6 @@ pub(super) struct Consul<'a> {
     entries: Entries<'a>,
     /// The partition and the namespace of the first entry.
     scope: Option<[Option<String>; 2]>,
-    flagged_count: u64,
     /// Consul exports U+FFFD for each byte of a key that is not UTF-8, so different keys can get
     /// the same name. These are the hashes of such names in the current document.
     lossy_keys: HashSet<u64>,
@@ -54,7 +57,7 @@ pub(super) struct Consul<'a> {
 impl<'a> Consul<'a> {
     pub(super) fn new(entries: Entries<'a>) -> Consul<'a> {
         let (lossy_keys, hasher) = Default::default();
-        Consul { entries, scope: None, flagged_count: 0, lossy_keys, hasher, lossy_count: 0 }
+        Consul { entries, scope: None, lossy_keys, hasher, lossy_count: 0 }
     }
 
     fn check_distinct(&mut self, key: &str) -> Result<(), String> {
@@ -103,29 +106,31 @@ impl<'a> Dialect<'a> for Consul<'a> {
         if self.entries.is_skipped() {
             return Ok(());
         }
-        if pair.session.is_some_and(|session| !session.is_empty()) {
-            (self.entries.emit)(Record::Leased);
+        // The comparison has the precision of jq's numbers.
+        let is_lock = LOCK_FLAGS.map(|flags| flags as f64).contains(&(pair.flags.0 as f64));
+        if is_lock || pair.session.is_some_and(|session| !session.is_empty()) {
+            (self.entries.emit)(Record::Lock);
             return Ok(());
+        }
+        if pair.flags.0 != 0 && !self.entries.rules.drops_flags {
+            return Err(format!(
+                "`{}` has the flags {}, which kvctl cannot store\nhint: to import the keys without \
+                 their flags, add --drop-flags",
+                visible_short(pair.key.as_bytes()),
+                pair.flags.0
+            ));
         }
         let value = from_base64("value", pair.value.as_deref())?;
         (self.entries.emit)(self.entries.rules.set(pair.key.into(), value)?);
-        self.flagged_count += u64::from(pair.flags.is_nonzero);
         Ok(())
     }
 
     fn finish(self) -> Result<Vec<String>, String> {
-        let warnings = [
-            (self.flagged_count, "flags, which are not imported"),
-            (
-                self.lossy_count,
-                "U+FFFD in the name, which Consul exports for bytes that are not UTF-8",
-            ),
-        ];
-        let warnings = warnings.into_iter().filter_map(|(count, what)| match count {
-            0 => None,
-            1 => Some(format!("1 key has {what}")),
-            _ => Some(format!("{count} keys have {what}")),
-        });
-        Ok(warnings.collect())
+        let what = "U+FFFD in the name, which Consul exports for bytes that are not UTF-8";
+        Ok(match self.lossy_count {
+            0 => Vec::new(),
+            1 => vec![format!("1 key has {what}")],
+            count => vec![format!("{count} keys have {what}")],
+        })
     }
 }

@@ -3,6 +3,7 @@
 
 use std::fmt;
 
+use kvstore::LeaseId;
 use serde::de::{DeserializeSeed, IgnoredAny, MapAccess, SeqAccess, Visitor};
 use serde::{Deserialize, Deserializer};
 
@@ -82,12 +83,12 @@ impl<'a> Dialect<'a> for Etcd<'a> {
         if self.entries.is_skipped() {
             return Ok(());
         }
-        let record = match entry.lease.is_nonzero {
-            true => Record::Leased,
-            false => self.entries.rules.set(
-                from_base64("key", Some(&entry.key))?,
-                from_base64("value", entry.value.as_deref())?,
-            )?,
+        let key = from_base64("key", Some(&entry.key))?;
+        let record = match entry.lease {
+            Integer(0) => {
+                self.entries.rules.set(key, from_base64("value", entry.value.as_deref())?)?
+            }
+            Integer(id) => Record::leased(&key, u64::try_from(id).ok().and_then(LeaseId::new)),
         };
         let Some(withheld) = &mut self.withheld else {
             (self.entries.emit)(record);
@@ -159,7 +160,7 @@ impl<'de> Visitor<'de> for &mut Etcd<'_> {
                 }
             }
         }
-        if count.is_nonzero && !has_list {
+        if count.0 != 0 && !has_list {
             return Err(self.entries.reject(
                 "the response has a count, but no keys\nhint: export the keys without `count_only`",
             ));

@@ -220,12 +220,10 @@ impl<'de, 'a, D: Dialect<'a>> Visitor<'de> for OneEntry<'_, D> {
     }
 }
 
-/// A 64-bit integer of which only its being zero matters. etcd's gateway writes it as a string, and
-/// jq may round it to a floating-point number.
+/// A 64-bit integer, signed or not. etcd's gateway writes it as a string, and jq may round it to a
+/// floating-point number.
 #[derive(Clone, Copy, Default)]
-struct Integer {
-    is_nonzero: bool,
-}
+struct Integer(i128);
 
 impl<'de> Deserialize<'de> for Integer {
     fn deserialize<J: Deserializer<'de>>(json: J) -> Result<Integer, J::Error> {
@@ -241,24 +239,24 @@ impl Visitor<'_> for Integer {
     }
 
     fn visit_unit<E>(self) -> Result<Integer, E> {
-        Ok(Integer { is_nonzero: false })
+        Ok(Integer(0))
     }
 
     fn visit_u64<E>(self, number: u64) -> Result<Integer, E> {
-        Ok(Integer { is_nonzero: number != 0 })
+        Ok(Integer(number.into()))
     }
 
     fn visit_i64<E>(self, number: i64) -> Result<Integer, E> {
-        Ok(Integer { is_nonzero: number != 0 })
+        Ok(Integer(number.into()))
     }
 
     fn visit_f64<E>(self, number: f64) -> Result<Integer, E> {
-        Ok(Integer { is_nonzero: number != 0.0 })
+        Ok(Integer(number as i128))
     }
 
     fn visit_str<E: de::Error>(self, text: &str) -> Result<Integer, E> {
         let invalid = |_| E::invalid_value(de::Unexpected::Str(text), &self);
-        Ok(Integer { is_nonzero: text.parse::<i128>().map_err(invalid)? != 0 })
+        text.parse().map(Integer).map_err(invalid)
     }
 }
 

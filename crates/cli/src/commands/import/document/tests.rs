@@ -61,7 +61,13 @@ fn export() -> impl Strategy<Value = Export> {
 
 fn parse(input: impl Read, format: Format, from_line: u64) -> (Vec<Record>, Result<u64, String>) {
     let limits = CommandLimits::default();
-    let rules = Rules { limits, from_line, allows_empty_values: true, allows_partial: false };
+    let rules = Rules {
+        limits,
+        from_line,
+        allows_empty_values: true,
+        allows_partial: false,
+        drops_flags: true,
+    };
     let mut records = Vec::new();
     let text = TextLines::new(input, RECORD_BYTES_MAX);
     let result = read(text, format, &rules, &mut |record| records.push(record));
