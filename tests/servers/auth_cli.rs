@@ -117,6 +117,31 @@ fn each_kind_of_denial_has_its_exit_code_and_no_output_has_a_password() {
     assert_eq!(status.json()["leader"], "s1");
 }
 
+#[test]
+fn a_command_can_log_in_without_a_password_in_its_environment() {
+    let cluster = with_auth();
+    cluster
+        .sh("echo ana-secret > password; kvctl --user ana:ana-secret set app/a 1")
+        .expect_code(0);
+    for kvctl in [
+        "KVCTL_PASSWORD=other kvctl --user ana:ana-secret",
+        "kvctl --user ana --password - < password",
+        "KVCTL_PASSWORD_FILE=password kvctl --user ana",
+    ] {
+        for parent in ["lock app/job", "elect app/job me", "watch app/a --initial --limit 1"] {
+            let child = "env && cd / && kvctl get app/a && kvctl set app/a 2";
+            let run = cluster.sh(&format!("{kvctl} {parent} -- sh -c '{child}'")).expect_code(0);
+            assert!(!run.stdout.contains("ana-secret"), "{kvctl} {parent}");
+            let file = run.stdout.lines().find_map(|it| it.strip_prefix("KVCTL_PASSWORD_FILE="));
+            assert!(!fs::exists(file.unwrap()).unwrap(), "the password outlasts {parent}");
+        }
+    }
+    let exported = "KVCTL_USER=ana:ana-secret kvctl lock app/job -- printenv KVCTL_PASSWORD";
+    assert_eq!(cluster.sh(exported).expect_code(0).stdout, "ana-secret\n");
+    let missing = cluster.sh("KVCTL_PASSWORD_FILE=missing kvctl --user ana get app/a");
+    missing.expect_text(2, "cannot read missing");
+}
+
 #[tokio::test]
 async fn a_client_logs_in_when_auth_is_enabled_and_stops_when_its_permission_is_revoked() {
     let cluster = with_auth();

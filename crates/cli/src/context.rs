@@ -146,7 +146,7 @@ impl CommandContext {
         let endpoints = endpoints.split(',').filter_map(|text| parse_address(text).ok());
         let mut credentials = CredentialArgs::from_variables();
         // Completion must not prompt for a password.
-        if credentials.implied_password().is_none() {
+        if credentials.implied_password()?.is_none() {
             credentials.login = None;
         }
         CommandContext::new(&Global {

@@ -3,20 +3,22 @@
 
 use std::io;
 use std::path::{PathBuf, absolute};
+use std::sync::{Arc, OnceLock};
 
 use kvstore::client::ServerCondition;
 use kvstore::config::{CONFIG_VARIABLE, Config, KeyPairPaths, Source, Transition};
 use kvstore::credentials::{
-    CA_VARIABLE, CERT_VARIABLE, KEY_VARIABLE, PASSWORD_VARIABLE, PLAINTEXT_PASSWORD_VARIABLE,
-    USER_VARIABLE, config_for, config_with_tls,
+    CA_VARIABLE, CERT_VARIABLE, KEY_VARIABLE, PASSWORD_FILE_VARIABLE, PASSWORD_VARIABLE,
+    PLAINTEXT_PASSWORD_VARIABLE, USER_VARIABLE, config_for, config_with_tls,
 };
 use kvstore::{Client, ClientBuilder};
 use tokio::process::Command;
 
-use crate::args::{CredentialArgs, Global, Password};
+use crate::args::{CredentialArgs, Global, Password, variables};
 use crate::exit::Exit;
 use crate::failure::Failure;
 use crate::password;
+use crate::platform::SecretFile;
 
 const CONFIGURED_CERTIFICATE_HINT: &str = "to present another certificate than that in \
     [tls.client], such as a server's own, use --cert and --key";
@@ -28,6 +30,8 @@ pub(crate) struct Credentials {
     template: Client,
     args: CredentialArgs,
     login: Option<(String, Password)>,
+    /// The password for child processes, once the first of them has started.
+    password_file: Arc<OnceLock<SecretFile>>,
     /// The configuration file, if it decides about TLS.
     config_file: Option<PathBuf>,
 }
@@ -106,7 +110,8 @@ impl Credentials {
             Source::File(path) => Some(path.clone()),
             Source::Default => None,
         });
-        Ok(Credentials { template, args: args.clone(), login, config_file })
+        let (args, password_file) = (args.clone(), Arc::default());
+        Ok(Credentials { template, args, login, password_file, config_file })
     }
 
     /// A builder for a client with these credentials.
@@ -129,9 +134,22 @@ impl Credentials {
         if self.args.plaintext_password {
             command.env(PLAINTEXT_PASSWORD_VARIABLE, "true");
         }
-        if let Some((user, Password(password))) = &self.login {
-            command.env(USER_VARIABLE, user).env(PASSWORD_VARIABLE, password);
+        let Some((user, Password(password))) = &self.login else { return Ok(()) };
+        command.env(USER_VARIABLE, user);
+        let has = |name, value: &str| variables::set(name).is_some_and(|it| it == value);
+        if has(PASSWORD_VARIABLE, password) || has(USER_VARIABLE, &format!("{user}:{password}")) {
+            command.env(PASSWORD_VARIABLE, password);
+            return Ok(());
         }
+        // Programs log and pass on their environment, and the user has kept the password out of it.
+        let file = match self.password_file.get() {
+            Some(file) => file,
+            None => {
+                let file = SecretFile::new(password)?;
+                self.password_file.get_or_init(|| file)
+            }
+        };
+        command.env(PASSWORD_FILE_VARIABLE, &file.path).env_remove(PASSWORD_VARIABLE);
         Ok(())
     }
 }
@@ -161,11 +179,14 @@ fn login(args: &CredentialArgs) -> Result<Option<(String, Password)>, Failure> {
     if user.name.is_empty() {
         return Err(Failure::usage("the user name is empty").hint("use --user NAME[:PASSWORD]"));
     }
-    let password = match (&args.password, args.implied_password()) {
-        (Some(Password(text)), _) if text == "-" => password::read_stdin()?,
-        (Some(password), _) => password.clone(),
-        (None, Some(password)) => password,
-        (None, None) => password::prompt_for_login(&user.name)?.ok_or_else(|| {
+    let given = match &args.password {
+        Some(Password(text)) if text == "-" => Some(password::read_stdin()?),
+        Some(password) => Some(password.clone()),
+        None => args.implied_password()?,
+    };
+    let password = match given {
+        Some(password) => password,
+        None => password::prompt_for_login(&user.name)?.ok_or_else(|| {
             Failure::usage(format!("no password for {}, and no terminal to ask on", user.name))
                 .hint(format!(
                     "set {PASSWORD_VARIABLE}, or use --password - to read standard input"

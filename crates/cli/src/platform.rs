@@ -1,6 +1,6 @@
 //! What only Linux offers to a process, each with what takes its place elsewhere.
 
-use std::io;
+use std::io::{self, Write};
 use std::os::unix::net::SocketAddr;
 use std::path::PathBuf;
 
@@ -115,6 +115,36 @@ pub(crate) fn blocked_signals(set: SigSet) -> io::Result<impl Iterator<Item = Re
 /// The file of this program. On Linux it can be run also after an upgrade has replaced it.
 pub(crate) fn own_program() -> io::Result<PathBuf> {
     if cfg!(target_os = "linux") { Ok("/proc/self/exe".into()) } else { std::env::current_exe() }
+}
+
+/// A file that only processes of the same user can open, and only while this value exists.
+pub(crate) struct SecretFile {
+    pub(crate) path: PathBuf,
+    _file: Box<dyn Send + Sync>,
+}
+
+impl SecretFile {
+    /// The file is in memory, and ends with this process even if that is killed. Children open it
+    /// by its path, because many programs close the descriptors that they inherit.
+    #[cfg(target_os = "linux")]
+    pub(crate) fn new(text: &str) -> io::Result<SecretFile> {
+        use std::os::fd::AsRawFd;
+
+        use rustix::fs::{MemfdFlags, memfd_create};
+
+        let mut file = std::fs::File::from(memfd_create("secret", MemfdFlags::CLOEXEC)?);
+        file.write_all(text.as_bytes())?;
+        let path = std::fs::canonicalize("/proc/self")?.join(format!("fd/{}", file.as_raw_fd()));
+        Ok(SecretFile { path, _file: Box::new(file) })
+    }
+
+    /// The file is in the user's temporary directory.
+    #[cfg(not(target_os = "linux"))]
+    pub(crate) fn new(text: &str) -> io::Result<SecretFile> {
+        let mut file = tempfile::NamedTempFile::new()?;
+        file.write_all(text.as_bytes())?;
+        Ok(SecretFile { path: file.path().to_owned(), _file: Box::new(file) })
+    }
 }
 
 /// Sets the name under which `ps` lists this process, where there is a `/proc`.

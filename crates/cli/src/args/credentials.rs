@@ -9,8 +9,8 @@ use std::str::FromStr;
 
 use clap::{Args, ValueHint};
 use kvstore::credentials::{
-    CA_VARIABLE, CERT_VARIABLE, KEY_VARIABLE, PASSWORD_VARIABLE, PLAINTEXT_PASSWORD_VARIABLE,
-    USER_VARIABLE,
+    CA_VARIABLE, CERT_VARIABLE, KEY_VARIABLE, PLAINTEXT_PASSWORD_VARIABLE, USER_VARIABLE,
+    password_from_env,
 };
 
 use super::command_line::CommandLine;
@@ -51,7 +51,7 @@ pub(crate) struct CredentialArgs {
 
     #[arg(long, global = true, value_name = "PASSWORD", value_hint = ValueHint::Other, help = "\
 Password for --user, or `-` to read it from the first line of standard input \
-[default: KVCTL_PASSWORD]")]
+[default: KVCTL_PASSWORD, or the file KVCTL_PASSWORD_FILE]")]
     pub(crate) password: Option<Password>,
 
     /// Allow passwords to cross the network without TLS, as `http://` on every address does
@@ -75,9 +75,11 @@ impl CredentialArgs {
     }
 
     /// The password from `--user` or the environment, unless `--password` overrides it.
-    pub(crate) fn implied_password(&self) -> Option<Password> {
-        let variable = || variables::set(PASSWORD_VARIABLE)?.into_string().ok().map(Password);
-        self.login.as_ref()?.password.clone().or_else(variable)
+    pub(crate) fn implied_password(&self) -> Result<Option<Password>, kvstore::Error> {
+        match self.login.as_ref().and_then(|user| user.password.clone()) {
+            Some(password) => Ok(Some(password)),
+            None => Ok(password_from_env()?.map(Password)),
+        }
     }
 
     /// The typed options without the password, quoted for a suggested command.

@@ -41,7 +41,8 @@ impl Client {
     ///
     /// TLS is configured by `KVCTL_CACERT`, `KVCTL_CERT` and `KVCTL_CERT_KEY`, and otherwise by the
     /// `[tls]` table of the configuration file, which also applies with `KVCTL_ENDPOINTS`.
-    /// `KVCTL_USER` (`NAME` or `NAME:PASSWORD`) and `KVCTL_PASSWORD` set the login.
+    /// `KVCTL_USER` (`NAME` or `NAME:PASSWORD`) and `KVCTL_PASSWORD` or `KVCTL_PASSWORD_FILE` set
+    /// the login.
     /// `KVCTL_PLAINTEXT_PASSWORD=true` is [`ClientBuilder::plaintext_password`].
     ///
     /// The client is [fenced](Self::fenced) by every fence in `KVCTL_FENCE`, which `kvctl lock` and

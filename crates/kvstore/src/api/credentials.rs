@@ -6,7 +6,7 @@ use crate::client::{PemSource, TlsSources};
 use crate::config::{CONFIG_FILE, CONFIG_VARIABLE, Config, ConfigError, PathTemplate, Transition};
 use std::env::VarError;
 use std::fs::{self, File};
-use std::io::{ErrorKind, Read};
+use std::io::{self, ErrorKind, Read};
 use std::path::{Path, PathBuf};
 
 /// The variable that names the CA bundle.
@@ -19,11 +19,16 @@ pub const KEY_VARIABLE: &str = "KVCTL_CERT_KEY";
 pub const USER_VARIABLE: &str = "KVCTL_USER";
 /// The variable with the password.
 pub const PASSWORD_VARIABLE: &str = "KVCTL_PASSWORD";
+/// The variable that names a file whose first line is the password.
+pub const PASSWORD_FILE_VARIABLE: &str = "KVCTL_PASSWORD_FILE";
 /// The variable that lets a password cross the network in plaintext, if it is `true`.
 pub const PLAINTEXT_PASSWORD_VARIABLE: &str = "KVCTL_PLAINTEXT_PASSWORD";
 
 /// How much of an invalid configuration file is searched for a `[tls]` table.
 const SEARCHED_BYTES_MAX: u64 = 1 << 20;
+
+/// How much of a password file is read.
+const PASSWORD_FILE_BYTES_MAX: u64 = 4096;
 
 /// How a configuration file tells clients to connect.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -75,20 +80,42 @@ fn named_config(named: Option<&Path>) -> Option<PathBuf> {
     named.map(PathBuf::from).or_else(|| variable().map(PathBuf::from))
 }
 
-/// The user and the password in the environment. A password after the name takes precedence.
-pub(super) fn login_from_env() -> Result<Option<(String, String)>, Error> {
-    let variable = |name| match std::env::var(name) {
+fn text_of(name: &str) -> Result<Option<String>, Error> {
+    match std::env::var(name) {
         Err(VarError::NotUnicode(_)) => Err(Error::usage(format!("{name} is not valid UTF-8"))),
         value => Ok(value.ok().filter(|value| !value.is_empty())),
-    };
-    let Some(user) = variable(USER_VARIABLE)? else { return Ok(None) };
-    match (user.split_once(':'), variable(PASSWORD_VARIABLE)?) {
-        (Some((user, password)), _) => Ok(Some((user.to_owned(), password.to_owned()))),
-        (None, Some(password)) => Ok(Some((user, password))),
-        (None, None) => {
-            Err(Error::usage(format!("{USER_VARIABLE} is set, but {PASSWORD_VARIABLE} is not")))
-        }
     }
+}
+
+/// Returns the password in `KVCTL_PASSWORD`, or else that in the file `KVCTL_PASSWORD_FILE`.
+///
+/// # Errors
+/// The file cannot be read, or the password is not UTF-8.
+pub fn password_from_env() -> Result<Option<String>, Error> {
+    if let Some(password) = text_of(PASSWORD_VARIABLE)? {
+        return Ok(Some(password));
+    }
+    let Some(path) = text_of(PASSWORD_FILE_VARIABLE)? else { return Ok(None) };
+    let text = File::open(&path)
+        .and_then(|file| io::read_to_string(file.take(PASSWORD_FILE_BYTES_MAX)))
+        .map_err(|error| {
+            Error::usage(format!(
+                "cannot read {path}, which {PASSWORD_FILE_VARIABLE} names: {error}; set \
+                 {PASSWORD_VARIABLE} instead"
+            ))
+        })?;
+    Ok(text.lines().next().map(str::to_owned))
+}
+
+/// The user and the password in the environment. A password after the name takes precedence.
+pub(super) fn login_from_env() -> Result<Option<(String, String)>, Error> {
+    let Some(user) = text_of(USER_VARIABLE)? else { return Ok(None) };
+    if let Some((user, password)) = user.split_once(':') {
+        return Ok(Some((user.to_owned(), password.to_owned())));
+    }
+    let missing =
+        || Error::usage(format!("{USER_VARIABLE} is set, but {PASSWORD_VARIABLE} is not"));
+    Ok(Some((user, password_from_env()?.ok_or_else(missing)?)))
 }
 
 fn mentions_tls(path: &Path) -> bool {
