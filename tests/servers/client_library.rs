@@ -252,10 +252,15 @@ async fn a_forged_cursor_reads_only_what_its_list_allows() {
         assert_eq!(Vec::from_iter(page.iter().map(|it| it.key.clone())), expected);
         assert!(page.iter().all(|it| it.value.is_empty()));
         kv.set("users/b", "later").await.unwrap();
-        let cursor = page.cursor.unwrap().to_string().parse().unwrap();
-        let last = users().resume(&cursor).await.unwrap();
+        let cursor: Cursor = page.cursor.unwrap().to_string().parse().unwrap();
+        let last = users().resume(&cursor.trusted()).await.unwrap();
         assert_eq!((last.entries.len(), last.revision), (1, page.revision));
     }
+
+    let deleted = kv.delete("vault/a").await.unwrap().revision;
+    let earlier = as_text(kv.list("vault/").at_revision(Revision(deleted.0 - 1))).await;
+    let page = kv.list("vault/").resume(&earlier).await.unwrap();
+    assert_eq!((page.entries.len(), page.revision), (0, deleted));
 }
 
 #[tokio::test]

@@ -70,7 +70,7 @@ async fn lists_pages_and_counts() -> Outcome {
 
     // A cursor reads at the revision of its first page.
     kv.set("k/4", "v").await?;
-    assert_eq!(keys(kv.list("k/").resume(&cursor).await?), ["k/3"]);
+    assert_eq!(keys(kv.list("k/").resume(&cursor.trusted()).await?), ["k/3"]);
     assert_eq!(keys(kv.list("k/").after("k/2").await?), ["k/3", "k/4"]);
     assert_eq!(keys(kv.list_range("k/1".."k/3").descending().await?), ["k/2", "k/1"]);
     assert_eq!(kv.list_range(..).count().await?, 5);

@@ -18,7 +18,7 @@ const VERSION: u8 = 1;
 /// no state for a cursor.
 ///
 /// A cursor converts to and from hexadecimal text with `to_string` and `parse`. Anyone can forge
-/// such text, so a parsed cursor cannot choose the keys: pass it to
+/// such text, so a parsed cursor cannot choose the keys or the revision: pass it to
 /// [`List::resume`](crate::List::resume), on the list that it continues.
 #[derive(Clone, Debug)]
 pub struct Cursor {
@@ -44,8 +44,9 @@ impl Cursor {
         Cursor { scan, at, is_trusted: true }
     }
 
-    /// Lets [`Client::list_from`](crate::Client::list_from) follow a parsed cursor. Use it only if
-    /// the source of the text may read every key that the client can read.
+    /// Lets a parsed cursor choose the revision, and with
+    /// [`Client::list_from`](crate::Client::list_from) also the keys. Use it only if the source of
+    /// the text may read all that it can then choose, including deleted values.
     #[must_use]
     pub fn trusted(self) -> Cursor {
         Cursor { is_trusted: true, ..self }

@@ -274,16 +274,17 @@ impl List {
     /// Continues at a cursor of the same prefix or range, and otherwise fails with
     /// [`Usage`](crate::ErrorKind::Usage).
     ///
-    /// The cursor supplies only the position, the order and the revision. A forged one therefore
-    /// reads no other keys, no more keys than the limit, and no values that the list omits. It can
-    /// name any revision that has not been compacted. If earlier values must stay hidden, paginate
-    /// with [`after`](Self::after).
-    pub fn resume(mut self, Cursor { scan, at, .. }: &Cursor) -> List {
+    /// A cursor that was parsed from text supplies only the position and the order. A forged one
+    /// therefore reads no other keys, no more keys than the limit, and no values that the list
+    /// omits or that were replaced. The page is read at the current revision, unless the list has
+    /// [another](Self::at_revision) or the cursor is [trusted](Cursor::trusted).
+    pub fn resume(mut self, Cursor { scan, at, is_trusted }: &Cursor) -> List {
         if scan.selection != self.scan.selection {
             let problem = "the cursor is for other keys; start again without it";
             self.cursor_error = Some(Error::usage(problem));
         }
-        (self.scan.after, self.scan.order, self.at) = (scan.after.clone(), scan.order, Some(*at));
+        (self.scan.after, self.scan.order) = (scan.after.clone(), scan.order);
+        self.at = is_trusted.then_some(*at).or(self.at);
         self
     }
 
