@@ -59,7 +59,9 @@ pub type Change = (KeyVersion, Option<u32>);
 /// Which revisions a store can read after some entry.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Bounds {
-    /// The revision at which the level was raised; `None` before that.
+    /// The feature level of the store.
+    pub level: FeatureLevel,
+    /// The revision at which the level was first raised; `None` before that.
     pub raised_at: Option<Revision>,
     /// The latest revision.
     pub current: Revision,
@@ -79,12 +81,6 @@ impl Bounds {
     pub fn replaced_from(self) -> Revision {
         self.without_replaced.map_or(Revision(0), |it| Revision(it.0 + 1)).max(self.changes_from)
     }
-
-    /// The feature level of the store.
-    #[must_use]
-    pub fn level(&self) -> FeatureLevel {
-        self.raised_at.map_or(FeatureLevel::BASE, |_| FeatureLevel::SUPPORTED)
-    }
 }
 
 /// How often the log held each case.
@@ -93,6 +89,7 @@ impl Bounds {
 pub struct ModelCounts {
     pub commands: u64,
     pub raises_after_writes: u64,
+    pub later_raises: u64,
     pub minutes: u64,
     pub compactions_by_clients: u64,
     pub txns_of_several_keys: u64,
@@ -168,7 +165,7 @@ impl StoreModel {
         self.counts.commands += 1;
         self.index = index.0;
         let mut decoded = EncodedCommand::from_bytes(command).expect("the store has decoded it");
-        if self.bounds.level() >= FeatureLevel::LARGE {
+        if self.bounds.level >= FeatureLevel::LARGE {
             self.uploads.join(&mut decoded);
         }
         self.nonce = decoded.session.map_or(0, |tag| tag.session.nonce);
@@ -252,7 +249,7 @@ impl StoreModel {
         got: Option<Applied>,
     ) -> (&'static str, Applied) {
         let (level, is_action) =
-            (self.bounds.level(), matches!(decoded.body, EncodedBody::Action(_)));
+            (self.bounds.level, matches!(decoded.body, EncodedBody::Action(_)));
         let name = decoded.session.map(|tag| (tag.session, tag.sequence));
         if let Some(first) = name.and_then(|name| self.requests.get(&name)) {
             self.counts.repeated_across_the_raise += u64::from(first.level < level);
@@ -347,16 +344,20 @@ impl StoreModel {
         action: &Action,
         results: &mut Option<Arc<[OperationResult]>>,
     ) -> Applied {
-        let Bounds { raised_at, current, .. } = self.bounds;
+        let Bounds { level, raised_at, current, .. } = self.bounds;
         match action {
-            Action::RaiseLevel(_) if raised_at.is_some() => {}
-            Action::RaiseLevel(_) => {
+            Action::RaiseLevel(raised) if raised_at.is_some() => {
+                self.counts.later_raises += u64::from(*raised > level);
+                self.bounds.level = level.max(*raised);
+            }
+            Action::RaiseLevel(raised) => {
+                self.bounds.level = *raised;
                 self.counts.raises_after_writes += u64::from(current.0 > 0);
                 self.bounds.current = current.max(Revision(1));
                 self.bounds.raised_at = Some(self.bounds.current);
                 self.compact(self.bounds.current, Revision(current.0 + 1));
             }
-            _ if raised_at.is_none() => return Applied::Rejected(Rejection::LevelTooLow),
+            _ if level < action.level() => return Applied::Rejected(Rejection::LevelTooLow),
             Action::Txn(txn) => {
                 return self.transact(txn, results).unwrap_or_else(Applied::Rejected);
             }

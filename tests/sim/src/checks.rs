@@ -170,7 +170,7 @@ impl Checks {
         }
         self.client_urls.on_seen(node);
         for image in &images {
-            let level = self.model.bounds_at(Index(image.applied())).level();
+            let level = self.model.bounds_at(Index(image.applied())).level;
             switches.judge(self.levels.on_snapshot(image, level))?;
             self.values.on_snapshot(image);
         }
@@ -347,7 +347,7 @@ impl Checks {
     }
 
     /// How often each case of levels, transactions and history came about.
-    pub(super) fn store_counts(&self) -> [(&'static str, u64); 35] {
+    pub(super) fn store_counts(&self) -> [(&'static str, u64); 37] {
         let (Checks { levels, past, retention, .. }, model) = (self, self.model.counts);
         [
             ("store_follows_the_model", model.commands),
@@ -360,7 +360,9 @@ impl Checks {
             ("level_too_low", self.level_refusals),
             ("old_server_is_not_let_in", self.old_servers_refused),
             ("snapshot_of_version_1", levels.base_snapshots),
-            ("snapshot_of_version_2", levels.history_snapshots),
+            ("snapshot_of_the_previous_release", levels.old_snapshots),
+            ("snapshot_of_the_latest_version", levels.latest_snapshots),
+            ("level_raised_again", model.later_raises),
             ("retry_across_the_raise", model.repeated_across_the_raise),
             ("history_begins_with_the_level", past.beginnings),
             ("minute_marked", model.minutes),

@@ -21,15 +21,13 @@ impl World {
         let it = &mut self.servers[server];
         let mut rng = self.rng.single(Single::ClientUrls, [server as u64, it.life, 0]);
         let ports: &[u16] = rng.pick(&[&[][..], &[1], &[1], &[1], &[1], &[2], &[1, 2]]);
-        let (member, ports) = (it.member(), if it.is_old { &[] } else { ports });
+        let member = it.member();
         let urls = ports.iter().map(|port| format!("http://{member}:{port}")).collect();
         let urls = UrlList::new(urls).expect("they are few and short");
         let id = member.id.as_str();
         let usual = (id, false);
-        let (name, peer_has_tls) = match it.is_old {
-            true => usual,
-            false => rng.pick(&[usual, usual, usual, usual, (id, true), ("full name", false)]),
-        };
+        let (name, peer_has_tls) =
+            rng.pick(&[usual, usual, usual, usual, (id, true), ("full name", false)]);
         let attributes = MemberAttributes::new(id, name, peer_has_tls, urls).expect("it is short");
         if let Some(process) = &mut it.process {
             process.service.advertise(attributes.clone());

@@ -75,11 +75,10 @@ impl World {
         self.forward(server, (write, self.draw_strict_compaction(&mut rng)), rng)
     }
 
-    /// Forwards a write through a server, and returns whether it is applied. A cluster with an old
-    /// member is excused, because that member may be the leader. The write is not a transaction,
-    /// because a cluster cannot raise its feature level while a member is unreachable.
+    /// Forwards a write through a server, and returns whether it is applied. The write is not a
+    /// transaction, because a cluster cannot raise its feature level while a member is unreachable.
     pub(super) fn forward_once(&mut self, server: usize) -> Result<bool, Broken> {
-        if self.plan.store.forwards_every == NEVER || self.servers.iter().any(|it| it.is_old) {
+        if self.plan.store.forwards_every == NEVER {
             return Ok(true);
         }
         self.step()?;
@@ -106,7 +105,7 @@ impl World {
         mut rng: Random,
     ) -> Result<(), Broken> {
         let (it, now) = (&self.servers[server], self.now());
-        if it.is_old || it.process.is_none() || it.busy_until > now {
+        if it.process.is_none() || it.busy_until > now {
             return Ok(());
         }
         self.checks.forwarding.on_submitted(write, &command);

@@ -9,12 +9,13 @@ use kvstore::wire::frame::{self, HANDSHAKE_FRAME_BYTES_MAX};
 use kvstore::wire::handshake::{
     Answer, Hello, PeerHello, Role, VersionRange, Welcome, level_of_version,
 };
-use kvstore::wire::{PROTOCOL_VERSION_LEVELS, PROTOCOL_VERSION_MAX};
+use kvstore::wire::PROTOCOL_VERSION_MAX;
 use raft::bootstrap::ServerAddr;
 use raft::driver::Input;
 use raft::node::{Member, Term};
 use raft::storage::{DirEpoch, EpochCheck};
 
+use crate::check::levels::OLD_PROTOCOL_VERSION;
 use crate::check::Broken;
 
 use super::agenda::MILLISECOND;
@@ -144,7 +145,7 @@ impl World {
             return Ok(None);
         }
         let version = match self.servers[from].is_old || self.servers[to].is_old {
-            true => PROTOCOL_VERSION_LEVELS - 1,
+            true => OLD_PROTOCOL_VERSION,
             false => PROTOCOL_VERSION_MAX,
         };
         let Some(Role::Peer(hello) | Role::Snapshots(hello)) = self.carry_hello(role, version)?

@@ -105,7 +105,7 @@ pub(super) struct SimHost<'a> {
     number: usize,
     driver: &'a mut Driver<RecordingStore>,
     inbox: &'a mut Vec<Input>,
-    maintenance: Option<&'a mut Maintenance>,
+    maintenance: &'a mut Maintenance,
     known_peers: &'a KnownPeers,
     network: &'a Network,
     value_reads: &'a ValueReads,
@@ -127,10 +127,7 @@ impl Host for SimHost<'_> {
 
     fn send(&mut self, to: Member, message: &ForwardMessage) -> Result<(), SendError> {
         let up = self.network.up(((self.number, number_of(to.id)), Purpose::Raft));
-        let up = up.filter(|up| up.host.member == to).ok_or(SendError::NotNow)?;
-        if !up.host.accepts_forwarding() {
-            return Err(SendError::Unsupported);
-        }
+        up.filter(|up| up.host.member == to).ok_or(SendError::NotNow)?;
         self.sent.push(Said::Forward(to, message.clone()));
         Ok(())
     }
@@ -152,11 +149,11 @@ impl Host for SimHost<'_> {
     fn lease_timers(&mut self) -> Option<(&Leases, &mut LeaseTimers)> {
         let replica = self.driver.replica();
         let leases = replica.machine()?.store().leases();
-        Some((leases, self.maintenance.as_mut()?.lease_timers(replica.node())?))
+        Some((leases, self.maintenance.lease_timers(replica.node())?))
     }
 
     fn quota(&self) -> Option<Quota> {
-        self.maintenance.as_ref()?.quota()
+        self.maintenance.quota()
     }
 
     fn known_peers(&self) -> &KnownPeers {
@@ -206,7 +203,7 @@ impl World {
             number: server,
             driver,
             inbox,
-            maintenance: maintenance.as_mut(),
+            maintenance,
             known_peers: &it.known_peers,
             network: &self.network,
             value_reads: &it.value_reads,
@@ -266,7 +263,7 @@ impl World {
         let Some(process) = &mut self.servers[server].process else { return Ok(()) };
         let (mut for_service, mut completed) = (Vec::new(), BTreeSet::new());
         for completion in completions {
-            if process.maintenance.as_mut().is_some_and(|it| it.on_completion(&completion, now)) {
+            if process.maintenance.on_completion(&completion, now) {
                 continue;
             }
             let name = name_of(&completion);

@@ -1,19 +1,20 @@
-//! Feature levels and compaction: which servers run the older program and when they are upgraded,
-//! what leaders propose by themselves, and that both come to an end.
+//! Feature levels and compaction: which servers run the previous release and when they are
+//! upgraded, what leaders propose by themselves, and that both come to an end.
 //!
-//! An old server is this program without [`Maintenance`], speaking protocol version 3. A server
-//! that holds the level does so from its first start, until a restart after its upgrade.
+//! An old server is this program with the protocol version of the previous release, and it never
+//! proposes a level above [`OLD_LEVEL`]. A server that holds the level does so from its first
+//! start, until a restart after its upgrade.
 
 use std::time::Duration;
 
-use kvstore::leader::maintenance::{LeaderState, Maintenance, has_applied_own_term};
+use kvstore::leader::maintenance::{LeaderState, has_applied_own_term};
 use kvstore::store::command::{Body, Decoded, EncodedBody, EncodedCommand, level_of};
 use kvstore::store::{Action, Extension, FeatureLevel, LeaseCheckpoint};
 use raft::driver::Input;
 use raft::node::{Change, Member};
-use wal::sim_disk::Random;
 
 use crate::check::leases::Proposal;
+use crate::check::levels::OLD_LEVEL;
 use crate::check::{Broken, quota};
 
 use super::agenda::{Agenda, Moment, SECOND};
@@ -27,15 +28,7 @@ use super::world::World;
 /// A cluster at rest raises its level and compacts within so long, beside the age limit.
 const MAINTENANCE_MAX: u64 = 20 * SECOND;
 
-/// Lets one or two servers hold the feature level in some of the runs with an upgrade.
-pub(super) fn plan_holds(plan: &mut Plan, rng: &mut Random) {
-    if plan.store.upgraded_by != NEVER && rng.permille(400) {
-        let [one, other] = [(); 2].map(|()| 1 << rng.below(plan.servers as u64));
-        plan.store.holding_servers = one | other;
-    }
-}
-
-/// Gives some servers the older program or a hold, and the moments at which they lose them.
+/// Gives some servers the previous release or a hold, and the moments at which they lose them.
 pub(super) fn plan_upgrades(
     plan: &Plan,
     rng: &RngStreams,
@@ -44,8 +37,9 @@ pub(super) fn plan_upgrades(
 ) {
     for server in servers {
         server.is_old = plan.store.old_servers & (1 << server.number) != 0;
-        server.is_holding = plan.store.holding_servers & (1 << server.number) != 0;
-        if server.is_holding && plan.store.upgraded_by != NEVER {
+        let is_holding = plan.store.holding_servers & (1 << server.number) != 0;
+        server.hold = is_holding.then_some(FeatureLevel(plan.store.held_level as u16));
+        if is_holding && plan.store.upgraded_by != NEVER {
             // Founders are upgraded in the first half of this time.
             let (mut rng, end) =
                 (rng.single(Single::Upgrade, [server.number as u64, 1, 0]), plan.store.upgraded_by);
@@ -73,7 +67,7 @@ impl World {
             self.checks.upgrades += 1;
         } else {
             self.trace.tell(now, || format!("s{} releases its hold", server + 1));
-            self.servers[server].is_holding = false;
+            self.servers[server].hold = None;
         }
         if self.servers[server].is_up() { self.kill(server) } else { Ok(()) }
     }
@@ -85,10 +79,7 @@ impl World {
         let Some(process) = it.process.as_mut() else { return Ok(()) };
         let leads = process.leads();
         let replica = process.driver.replica();
-        let Some((maintenance, machine)) = process.maintenance.as_mut().zip(replica.machine())
-        else {
-            return Ok(());
-        };
+        let Some(machine) = replica.machine() else { return Ok(()) };
         let state = LeaderState {
             node: replica.node(),
             store: machine.store(),
@@ -100,7 +91,7 @@ impl World {
             minute: (it.clock.shown() / plan.store.minute_micros) as u32,
         };
         process.applied_times.note(state.store.revision(), state.now);
-        let proposals = maintenance.proposals(&state);
+        let proposals = process.maintenance.proposals(&state);
         if !leads {
             return Ok(());
         }
@@ -129,25 +120,27 @@ impl World {
                 checks.switches.judge(is_kept)?;
             }
         }
-        let is_raise = |action| matches!(action, Action::RaiseLevel(_));
-        let raises =
-            proposals.iter().filter_map(command_of).filter_map(leader_action).any(is_raise);
+        let mut actions = proposals.iter().filter_map(command_of).filter_map(leader_action);
+        let raised = actions.find_map(|action| match action {
+            Action::RaiseLevel(level) => Some(level),
+            _ => None,
+        });
         if !proposals.is_empty() {
             process.inbox.splice(..0, proposals);
         }
         self.check_members(server)?;
-        self.check_holds(server, raises)
+        self.check_holds(server, raised)
     }
 
-    fn check_holds(&mut self, leader: usize, raises: bool) -> Result<(), Broken> {
+    fn check_holds(&mut self, leader: usize, raised: Option<FeatureLevel>) -> Result<(), Broken> {
         let World { servers, checks, plan, .. } = self;
         let has_holds = plan.store.holding_servers != 0;
         let Some(process) = servers[leader].process.as_ref().filter(|_| has_holds) else {
             return Ok(());
         };
-        let is_holding = |member: &Member| servers[number_of(member.id)].is_holding;
+        let hold_of = |member: Member| servers[number_of(member.id)].hold;
         let at = (process.node(), process.level());
-        checks.switches.judge(checks.levels.check_holds(at, raises, is_holding))
+        checks.switches.judge(checks.levels.check_holds(at, raised, hold_of))
     }
 
     fn check_members(&mut self, leader: usize) -> Result<(), Broken> {
@@ -171,12 +164,9 @@ impl World {
             return false;
         };
         let Some(process) = &self.servers[leader].process else { return false };
-        let refuses = |maintenance: &Maintenance| {
-            let required = process.store().map(|store| maintenance.required_level(store));
-            !has_applied_own_term(process.node()) || required > Some(FeatureLevel::BASE)
-        };
+        let required = process.store().map(|store| process.maintenance.required_level(store));
         self.servers[number_of(member.id)].is_old
-            && process.maintenance.as_ref().is_some_and(refuses)
+            && (!has_applied_own_term(process.node()) || required > Some(OLD_LEVEL))
     }
 
     /// Without faults and clients, the level rises and the history comes within its limits.
@@ -198,19 +188,20 @@ impl World {
         let Some((node, store)) = leader.and_then(|it| Some((it.node(), it.store()?))) else {
             return Ok(());
         };
-        let Some(size) = store.history_size() else {
-            // A member that is gone holds the level down as an old one does.
-            let announces = |member: Member| {
-                let server = &self.servers[number_of(member.id)];
-                !(server.is_old || server.is_holding)
-                    && server.node().is_some_and(|node| node.me() == member)
-            };
-            if !announces(node.me()) || !node.configuration().members().all(announces) {
-                return Ok(());
-            }
-            let what = format!("{} leads at level 0, and no member is old or holds it", node.me());
-            return Err(Broken::new("the level rises", what));
+        // A member that is gone keeps the level from rising at all.
+        let allowed_by = |member: Member| {
+            let server = &self.servers[number_of(member.id)];
+            let runs = server.node().is_some_and(|node| node.me() == member);
+            if runs { server.level_max() } else { FeatureLevel::BASE }
         };
+        let members = node.configuration().members();
+        let allowed = members.map(allowed_by).fold(allowed_by(node.me()), FeatureLevel::min);
+        if store.level() < allowed {
+            let (leader, level) = (node.me(), store.level());
+            let what = format!("{leader} leads at level {level}, and all members allow {allowed}");
+            return Err(Broken::new("the level rises", what));
+        }
+        let Some(size) = store.history_size() else { return Ok(()) };
         let (limits, kept) = (self.plan.store, store.revision().0 - size.compacted.0);
         let is_within = size.bytes <= limits.bytes_max
             && kept <= limits.revisions_max.saturating_add(limits.revisions_max / 16)

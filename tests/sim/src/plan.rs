@@ -54,12 +54,14 @@ pub(super) const NEVER: u64 = u64::MAX;
 /// Feature levels, transactions and the history. Times are in microseconds.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct StorePlan {
-    /// The servers that begin with the older program, a bit for each.
+    /// The servers that begin with the previous release, a bit for each.
     pub(super) old_servers: u64,
     /// Each of them is upgraded before this moment.
     pub(super) upgraded_by: u64,
-    /// The servers that hold the feature level at 0 until a further restart, a bit for each.
+    /// The servers that hold the feature level until a further restart, a bit for each.
     pub(super) holding_servers: u64,
+    /// The level at which they hold it.
+    pub(super) held_level: u64,
     /// The operator adds old servers that wait as learners.
     pub(super) adds_old_learners: bool,
     /// So many of a thousand requests are transactions, reads of the past or compactions.
@@ -92,11 +94,18 @@ pub(super) struct StorePlan {
 impl StorePlan {
     fn draw(rng: &mut Random, plan: &Plan) -> StorePlan {
         let all = (1 << SERVERS_MAX) - 1;
-        let (old_servers, upgraded_by) = match rng.below(10) {
-            0..=1 => (all, NEVER),
-            2..=3 => (all, plan.length),
-            4..=5 => (rng.between(1, all), plan.length / rng.between(1, 4)),
-            _ => (0, NEVER),
+        let few = (1 << rng.below(plan.servers as u64)) | (1 << rng.below(plan.servers as u64));
+        let (holders, early) = (rng.pick(&[all, few]), plan.length / rng.between(1, 4));
+        let (old_servers, holding_servers, held_level, upgraded_by) = match rng.below(20) {
+            // Every log begins at level 0, and a cluster serves there until the level can rise.
+            0..=1 => (0, all, 0, NEVER),
+            2..=4 => (0, holders, 0, early),
+            // Rolling upgrades from the previous release, without a hold and with one.
+            5..=6 => (all, 0, 0, plan.length),
+            7..=8 => (rng.between(1, all), 0, 0, early),
+            9..=11 => (all, holders, 4, plan.length / rng.between(1, 2)),
+            12 => (rng.between(1, all), few, rng.pick(&[0, 4, 5]), early),
+            _ => (0, 0, 0, NEVER),
         };
         // A long history makes every snapshot and every hash slow, so it needs few of these.
         let may_be_long = plan.limits.snapshot_every_bytes >= 20_000 && !plan.looks_closely;
@@ -107,8 +116,9 @@ impl StorePlan {
         StorePlan {
             old_servers,
             upgraded_by,
-            holding_servers: 0,
-            adds_old_learners: upgraded_by != NEVER && rng.permille(500),
+            holding_servers,
+            held_level,
+            adds_old_learners: old_servers != 0 && rng.permille(500),
             requests_permille: if is_small { 600 } else { rng.pick(&[100, 300, 500]) },
             live_bytes_max: if is_small { small } else { large },
             age_max: rng.pick(&[100 * MILLISECOND, 300 * MILLISECOND, SECOND, NEVER, NEVER]),
@@ -139,6 +149,16 @@ impl StorePlan {
             config.compaction = Compaction::Clients;
         }
         config
+    }
+
+    /// Whether a hold may keep the cluster at level 0, where it has no history.
+    pub(super) fn holds_level_0(&self) -> bool {
+        self.holding_servers != 0 && self.held_level == 0
+    }
+
+    /// Whether the level rises far enough for etcd's API, at least in the end.
+    pub(super) fn reaches_etcd_level(&self) -> bool {
+        !self.holds_level_0() || self.upgraded_by != NEVER
     }
 
     /// Whether the store may be too full for a set.
@@ -386,7 +406,6 @@ impl Plan {
         plan.disk.switch_permille = rng.pick(&[0, 0, 0, 0, 10, 300]);
         plan_alarms(&mut plan, rng);
         plan.values = super::stored_values::draw_options(rng);
-        super::maintenance::plan_holds(&mut plan, rng);
         super::tenant::plan_tenant(&mut plan, rng);
         plan.faults.every[FaultKind::RemovedLog as usize] =
             rng.pick(&[None, None, None, Some(10 * SECOND)]);

@@ -26,10 +26,10 @@ const KEYS: u64 = 200;
 const BURST_WRITES_MAX: u64 = 60;
 const PAUSE_MICROS_MAX: u64 = 1200 * MILLISECOND;
 
-/// Gives some runs a quota. An old server has none, and a small store is full too early.
+/// Gives some runs a quota. It needs a history, and a small store is full too early.
 pub(super) fn plan_quota(plan: &mut Plan, rng: &mut Random) {
     let may_be_large = plan.limits.snapshot_every_bytes >= 20_000 && !plan.looks_closely;
-    let may_have_quota = may_be_large && plan.store.old_servers == 0 && !plan.store.is_small();
+    let may_have_quota = may_be_large && !plan.store.holds_level_0() && !plan.store.is_small();
     if may_have_quota && rng.permille(600) {
         plan.store.quota_bytes = QUOTA_BYTES;
         plan.store.clients_compact = rng.permille(500);

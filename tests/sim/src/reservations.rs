@@ -30,11 +30,10 @@ const CLAIM_EVERY: u64 = 100 * MILLISECOND;
 /// A partition of this length makes the other servers elect a new leader.
 const PARTITION_MICROS: u64 = 2 * SECOND;
 
-/// Gives some runs this operator, who needs the latest feature level.
+/// Gives some runs this operator, who needs the feature level of etcd's API.
 pub(super) fn plan_member_changes(plan: &mut Plan, rng: &mut Random) {
-    let reaches_level = plan.store.old_servers == 0 || plan.store.upgraded_by != NEVER;
     let every = rng.pick(&[30 * MILLISECOND, 150 * MILLISECOND, 500 * MILLISECOND]);
-    let has_operator = reaches_level && rng.permille(400);
+    let has_operator = plan.store.reaches_etcd_level() && rng.permille(400);
     plan.store.member_changes_every = if has_operator { every } else { NEVER };
 }
 

@@ -20,9 +20,9 @@ use super::world::World;
 /// The first claim comes at this time, when a timer of the restored lease would have run out.
 pub(super) const FIRST_CLAIM_MICROS: u64 = 3 * SECOND;
 
-/// Makes some runs start from a snapshot. An old server could not read it.
+/// Makes some runs start from a snapshot, which has the latest level.
 pub(super) fn plan_restore(plan: &mut Plan, rng: &mut Random) {
-    if plan.store.old_servers == 0 && rng.permille(150) {
+    if plan.store.old_servers | plan.store.holding_servers == 0 && rng.permille(150) {
         plan.is_restored = true;
         (plan.founders, plan.servers) = (1, plan.servers.max(2));
     }

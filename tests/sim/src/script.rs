@@ -129,6 +129,7 @@ fn store_fields(store: &mut StorePlan) -> Vec<(&'static str, Field<'_>)> {
         ("old_servers", Number(&mut store.old_servers)),
         ("upgraded_by", Number(&mut store.upgraded_by)),
         ("holding_servers", Number(&mut store.holding_servers)),
+        ("held_level", Number(&mut store.held_level)),
         ("adds_old_learners", Flag(&mut store.adds_old_learners)),
         ("history_requests_permille", Number(&mut store.requests_permille)),
         ("live_bytes_max", Number(&mut store.live_bytes_max)),

@@ -23,6 +23,7 @@ use raft::replica::{DiskTimer, Fatal, Job, Replica, Token};
 use raft::storage::{DataDir, DirEpoch, LogIo, LogOptions, PeerEpochs, Preallocation, WriteMode};
 use wal::sim_disk::{OperationKind, SimDisk};
 
+use crate::check::levels::OLD_LEVEL;
 use crate::check::retention::RevisionTimes;
 
 use super::agenda::{MILLISECOND, Moment};
@@ -66,10 +67,10 @@ pub(super) struct Server {
     pub(super) has_entered: bool,
     /// It founds nothing: its directory is empty while its cluster may exist.
     pub(super) joins: bool,
-    /// It runs the older program, which has level 0.
+    /// It runs the previous release, whose highest level is [`OLD_LEVEL`].
     pub(super) is_old: bool,
-    /// It holds the feature level at 0, unless it is old.
-    pub(super) is_holding: bool,
+    /// The feature level that it holds.
+    pub(super) hold: Option<FeatureLevel>,
     address: String,
     /// The servers that found the cluster, as its configuration file says.
     initial_servers: Vec<ServerAddr>,
@@ -148,8 +149,7 @@ pub(super) struct Process {
     /// Servers outside that have announced themselves to this one.
     pub(super) joiners: BTreeMap<NodeId, Member>,
     pub(super) named: u64,
-    /// `None` in the older program.
-    pub(super) maintenance: Option<Maintenance>,
+    pub(super) maintenance: Maintenance,
     pub(super) revision_times: RevisionTimes,
     /// The same in any role, since the store was last loaded from a snapshot.
     pub(super) applied_times: RevisionTimes,
@@ -166,9 +166,9 @@ impl Process {
         self.driver.replica().machine().map(RecordingStore::store)
     }
 
-    /// The level of its cluster, as far as it has applied the log. The older program knows none.
+    /// The level of its cluster, as far as it has applied the log.
     pub(super) fn level(&self) -> FeatureLevel {
-        self.maintenance.as_ref().and(self.store()).map_or(FeatureLevel::BASE, Store::level)
+        self.store().map_or(FeatureLevel::BASE, Store::level)
     }
 
     /// What its cluster was founded with.
@@ -200,7 +200,7 @@ impl Process {
     fn new(
         data_dir: DataDir,
         driver: Driver<RecordingStore>,
-        maintenance: Option<Maintenance>,
+        maintenance: Maintenance,
         nonce: u64,
     ) -> Process {
         let cluster_id = data_dir
@@ -258,7 +258,7 @@ impl Server {
             has_entered: false,
             joins,
             is_old: false,
-            is_holding: false,
+            hold: None,
             address: address(number),
             initial_servers: Vec::new(),
             join_targets: Vec::new(),
@@ -316,6 +316,12 @@ impl Server {
         process.data_dir.reincarnate(incarnation).expect("its disk works");
         process.driver.replica_mut().reincarnate(incarnation);
         self.incarnation = incarnation;
+    }
+
+    /// The highest feature level that its program supports and its hold allows.
+    pub(super) fn level_max(&self) -> FeatureLevel {
+        let supported = if self.is_old { OLD_LEVEL } else { FeatureLevel::SUPPORTED };
+        self.hold.map_or(supported, |hold| hold.min(supported))
     }
 
     /// How it shows itself to others; `None` while it is down.
@@ -380,7 +386,7 @@ impl Server {
         self.busy_until = now;
         self.clock.show(now);
         let Member { id, incarnation } = self.member();
-        self.known_peers = KnownPeers::with_hold(self.is_holding.then_some(FeatureLevel::BASE));
+        self.known_peers = KnownPeers::with_hold(Some(self.level_max()));
         self.initial_servers = if self.joins { Vec::new() } else { initial_servers.to_vec() };
         self.join_targets = Vec::new();
         // An empty directory draws who it is, and every one a nonce for this start.
@@ -442,7 +448,7 @@ impl Server {
         plan.limits.apply_to(&mut config);
         let replica = Replica::new(config, loaded, seed);
         let mut replica = replica.map_err(|error| StartError::Restore(error.to_string()))?;
-        if let Some(options) = plan.reclaim.options(seed).filter(|_| !self.is_old) {
+        if let Some(options) = plan.reclaim.options(seed) {
             replica.enable_reclaim(options);
             if options.seed.is_multiple_of(2) {
                 replica.purge();
@@ -453,7 +459,7 @@ impl Server {
             driver.replica_mut().set_disk_timer(self.disk_timer());
         }
         let heartbeat = TICK * Config::TICKS_PER_HEARTBEAT;
-        let maintenance = (!self.is_old).then(|| Maintenance::new(plan.store.history(), heartbeat));
+        let maintenance = Maintenance::new(plan.store.history(), heartbeat);
         Ok(Process::new(data_dir, driver, maintenance, seed))
     }
 

@@ -32,9 +32,9 @@ const VALUE: &[u8] = &[b't'; 20];
 const BURST_WRITES_MAX: u64 = 8;
 const PAUSE_MICROS_MAX: u64 = 300 * MILLISECOND;
 
-/// Gives some runs a tenant. An old server has no quotas, and a small store is full too early.
+/// Gives some runs a tenant. Quotas need level 5, and a small store is full too early.
 pub(super) fn plan_tenant(plan: &mut Plan, rng: &mut Random) {
-    let is_possible = plan.store.old_servers == 0 && !plan.store.is_small() && !plan.looks_closely;
+    let is_possible = !plan.store.holds_level_0() && !plan.store.is_small() && !plan.looks_closely;
     plan.store.has_tenant = is_possible && rng.permille(400);
 }
 

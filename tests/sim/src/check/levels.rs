@@ -1,11 +1,16 @@
-//! The older program can follow its cluster for as long as it runs on a member: no leader proposes
-//! a command of version 2, and snapshots have records of version 1.
+//! The previous release can follow its cluster for as long as it runs on a member: no leader
+//! proposes a command above its level, and snapshots have the version of their level.
 
 use kvstore::store::{FeatureLevel, Store};
 use raft::StateMachine;
 use raft::node::{Member, Node};
 
 use super::Broken;
+
+/// The highest feature level of the previous release.
+pub(crate) const OLD_LEVEL: FeatureLevel = FeatureLevel::PURGE;
+/// The latest protocol version of that release.
+pub(crate) const OLD_PROTOCOL_VERSION: u16 = 7;
 
 /// How often each case was checked.
 #[derive(Clone, Copy, Debug, Default)]
@@ -17,7 +22,9 @@ pub(crate) struct Levels {
     pub(crate) held: u64,
     pub(crate) held_too_late: u64,
     pub(crate) base_snapshots: u64,
-    pub(crate) history_snapshots: u64,
+    /// Snapshots of the levels that the previous release writes, and of the latest level.
+    pub(crate) old_snapshots: u64,
+    pub(crate) latest_snapshots: u64,
 }
 
 impl Levels {
@@ -31,7 +38,7 @@ impl Levels {
         self.members_checked += 1;
         let configuration = node.configuration();
         let Some(old) = configuration.members().find(&is_old) else { return Ok(()) };
-        if level == FeatureLevel::BASE {
+        if level <= OLD_LEVEL {
             let is_voter_old = configuration.voting().any(|voter| is_old(&voter.member));
             self.held_by_learners += u64::from(!is_voter_old);
             return Ok(());
@@ -44,12 +51,13 @@ impl Levels {
     pub(crate) fn check_holds(
         &mut self,
         (node, level): (&Node, FeatureLevel),
-        raises: bool,
-        is_holding: impl Fn(&Member) -> bool,
+        raised: Option<FeatureLevel>,
+        hold_of: impl Fn(Member) -> Option<FeatureLevel>,
     ) -> Result<(), Broken> {
-        let Some(holder) = node.configuration().members().find(is_holding) else { return Ok(()) };
-        *if level == FeatureLevel::BASE { &mut self.held } else { &mut self.held_too_late } += 1;
-        if !raises {
+        let mut holds = node.configuration().members().filter_map(|it| Some((it, hold_of(it)?)));
+        let Some((holder, hold)) = holds.next() else { return Ok(()) };
+        *if level <= hold { &mut self.held } else { &mut self.held_too_late } += 1;
+        if raised <= Some(hold) {
             return Ok(());
         }
         let what = format!("{} proposes a higher level, and {holder} holds it", node.me());
@@ -60,7 +68,9 @@ impl Levels {
     pub(crate) fn on_snapshot(&mut self, image: &Store, level: FeatureLevel) -> Result<(), Broken> {
         let (count, due) = match level {
             FeatureLevel::BASE => (&mut self.base_snapshots, (0, Some(1))),
-            _ => (&mut self.history_snapshots, (6, Some(9))),
+            FeatureLevel::LARGE => (&mut self.old_snapshots, (4, Some(5))),
+            FeatureLevel::PURGE => (&mut self.old_snapshots, (5, Some(7))),
+            _ => (&mut self.latest_snapshots, (6, Some(9))),
         };
         *count += 1;
         // The version follows the kind of the first record. A restore holds the others to it.

@@ -9,7 +9,7 @@ use kvstore::holder::{
     LeaseValidity, QueueEntry, QueuePosition, enqueue, lock_key, lock_prefix, queue_position,
 };
 use kvstore::store::command::Command;
-use kvstore::store::{
+use kvstore::store::{FeatureLevel, 
     Action, Applied, Condition, Fence, Grant, KeyVersion, Keys, LeaseId, Operation, Refusal,
     Rejection, Revision, SessionId, SessionTag, Ttl,
 };
@@ -285,7 +285,7 @@ impl Holder {
                     (1, Some(former)) => vec![held.fence.clone(), former],
                     _ => vec![held.fence.clone()],
                 };
-                if self.rng.permille(150) {
+                if self.rng.permille(150) && model.bounds().level >= FeatureLevel::FENCES {
                     let revision = Revision(model.bounds().compacted.0 + 1);
                     self.act(Purpose::Other, &Action::FencedCompact(revision, fences), context);
                 } else {
@@ -389,7 +389,8 @@ impl Holder {
     fn revoke(&mut self, id: LeaseId, context: &Context<'_>) {
         self.drop_lease();
         // The lock is the one that ends with this lease, or an earlier one.
-        let action = match self.former.clone().filter(|_| self.rng.permille(200)) {
+        let has_fences = context.checks.model.bounds().level >= FeatureLevel::FENCES;
+        let action = match self.former.clone().filter(|_| has_fences && self.rng.permille(200)) {
             Some(fence) => Action::FencedRevoke(id, vec![fence]),
             None => Action::Revoke(id),
         };

@@ -36,7 +36,7 @@ impl World {
     ) -> Result<(), Broken> {
         self.travelling -= 1;
         let (now, it) = (self.now(), &self.servers[server]);
-        let Some(process) = it.process.as_ref().filter(|_| !it.is_old) else {
+        let Some(process) = it.process.as_ref() else {
             self.answer_holder(request.attempt, Answer::Retry(None));
             return Ok(());
         };

@@ -10,7 +10,7 @@ use kvstore::store::auth::{
 use kvstore::store::command::Command;
 use kvstore::store::nested::{self, Block, NestedTxn, SignedOperand, Step};
 use kvstore::store::txn::{Comparison, Operand, Relation, Transaction, TxnOperation};
-use kvstore::store::{
+use kvstore::store::{FeatureLevel, 
     Action, Condition, Content, Extension, Fence, Keys, LeaseId, Operation, Order, SessionTag,
     SetLease, Ttl,
 };
@@ -117,6 +117,7 @@ impl Draw<'_> {
         let latest = Vec::from_iter(users.filter_map(|user| user.tokens.last().copied()));
         let new = TokenDigest(u128::from(self.number).to_le_bytes());
         match self.rng.below(5) {
+            _ if self.model.bounds().level < FeatureLevel::FENCES => AuthChange::AddToken(login, new),
             0 | 1 if !latest.is_empty() => AuthChange::RemovePrivateToken(self.rng.pick(&latest)),
             2 => AuthChange::AddToken(login, new),
             _ => AuthChange::AddPrivateToken(login, new),
@@ -163,7 +164,7 @@ impl Draw<'_> {
                 let ttl = Ttl::at_least(Duration::from_secs(2)).expect("it is not zero");
                 return Action::Grant(Some(lease), ttl).to_bytes(session);
             }
-            0 if self.rng.permille(500) => {
+            0 if self.model.bounds().level >= FeatureLevel::FENCES && self.rng.permille(500) => {
                 let fences = vec![Fence::new(&key, self.model.bounds().current)];
                 return Action::FencedRevoke(lease, fences).to_bytes(session);
             }

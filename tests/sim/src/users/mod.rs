@@ -59,10 +59,9 @@ pub(super) struct UserRequest {
     attempts: u64,
 }
 
-/// Gives some runs users. They need the latest feature level, and room for their keys.
+/// Gives some runs users. They need the feature level of etcd's API, and room for their keys.
 pub(super) fn plan_users(plan: &mut Plan, rng: &mut Random) {
-    let reaches_level = plan.store.old_servers == 0 || plan.store.upgraded_by != NEVER;
-    let has_users = reaches_level && !plan.store.is_small() && rng.permille(600);
+    let has_users = plan.store.reaches_etcd_level() && !plan.store.is_small() && rng.permille(600);
     plan.store.users_every =
         if has_users { rng.pick(&[20 * MILLISECOND, 60 * MILLISECOND]) } else { NEVER };
 }
@@ -236,7 +235,7 @@ impl World {
 
     fn attempt_as_user(&mut self, server: usize, mut open: Box<UserRequest>) -> Result<(), Broken> {
         let (it, moment) = (&self.servers[server], self.now());
-        if it.is_old || it.process.is_none() || it.busy_until > moment {
+        if it.process.is_none() || it.busy_until > moment {
             return Ok(());
         }
         open.attempts += 1;
