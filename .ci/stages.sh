@@ -2,8 +2,8 @@
 # The stages of `.ci/run`. The function `stage_a_b` is the stage `a-b`, and the comment above it is
 # its description in `.ci/run --list`. Each stage builds what it needs, so it can run alone.
 
-# The releases that introduced a format or a protocol, the newest first.
-RELEASES=(a1da8b6b 56426cb5 3e2dbf6c 2da1591 45441be)
+# The release from which a running cluster can be upgraded.
+RELEASE=a1da8b6b
 SEED_STAGES=(seeds-{1..5})
 BUG_STAGES=(bugs-{1..8})
 # A stage should take at most 20 minutes on two cores. It is killed after an hour.
@@ -27,7 +27,6 @@ list_stages() {
         name = substr($1, 7, length($1) - 8); gsub("_", "-", name)
         printf "%-28s %s\n", name, comment
     } { comment = substr($0, 3) }' .ci/stages.sh
-    printf '%-28s Upgrades a running cluster from that release.\n' "${RELEASES[@]/#/upgrade-}"
     tests/interop/run --list | awk '{ name = $1; $1 = ""; printf "%-28s%s\n", "interop-" name, $0 }'
     printf '%-28s Checks that the tests detect every injected bug of this part.\n' "${BUG_STAGES[@]}"
     fuzz_stages | xargs printf '%-28s Runs that fuzz target.\n'
@@ -298,18 +297,16 @@ run_seeds() {
 
 # Builds the newest release, unless its binary is cached.
 stage_release_build() {
-    require_release "${RELEASES[0]}"
+    require_release "$RELEASE"
     build_programs
-    "$DEBUG/compat" build "${RELEASES[0]}"
+    "$DEBUG/compat" build "$RELEASE"
 }
 
 # Upgrades a running cluster from the newest release, and undoes an upgrade with a held level.
-stage_upgrade() { run_upgrade "${RELEASES[0]}"; }
-
-run_upgrade() {
-    require_release "$1"
+stage_upgrade() {
+    require_release "$RELEASE"
     build_programs
-    "$DEBUG/compat" upgrade "$1" --to "$DEBUG/kvctl-under-test" 2>&1 | count_last_line
+    "$DEBUG/compat" upgrade "$RELEASE" --to "$DEBUG/kvctl-under-test" 2>&1 | count_last_line
 }
 
 run_interop() { tests/interop/run "$1"; }

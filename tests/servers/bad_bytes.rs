@@ -43,14 +43,20 @@ fn assert_still_serves(cluster: &Cluster) {
 #[test]
 fn a_version_that_is_not_spoken_is_refused_with_those_that_are() {
     let (cluster, address) = cluster();
-    let mut raw = Raw::connect(address);
-    raw.send_hello(VersionRange { min: 77, max: 78 }, ClusterClaim::Any);
-    let Some(Answer::Refused(refused)) = raw.answer() else {
-        panic!("a version from the future was not refused");
-    };
-    assert_eq!(refused.reason, RefusedReason::Version);
-    assert!(refused.text.contains(&VersionRange::OURS.to_string()), "{}", refused.text);
-    assert!(raw.answer().is_none(), "the connection is closed");
+    for (min, max, advice) in [
+        (3, 6, "upgrade an old cluster to 0.1.2 first, or while stopped"),
+        (77, 78, "upgrade this server"),
+    ] {
+        let mut raw = Raw::connect(address);
+        raw.send_hello(VersionRange { min, max }, ClusterClaim::Any);
+        let Some(Answer::Refused(refused)) = raw.answer() else {
+            panic!("versions {min} to {max} were not refused");
+        };
+        assert_eq!(refused.reason, RefusedReason::Version);
+        assert!(refused.text.contains(&VersionRange::OURS.to_string()), "{}", refused.text);
+        assert!(refused.text.ends_with(advice), "{}", refused.text);
+        assert!(raw.answer().is_none(), "the connection is closed");
+    }
     assert_still_serves(&cluster);
 }
 

@@ -1,4 +1,4 @@
-//! The frames in which a server forwards requests to the leader. They need protocol version 5.
+//! The frames in which a server forwards requests to the leader.
 
 use bytes::{BufMut, Bytes, BytesMut};
 

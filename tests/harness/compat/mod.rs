@@ -10,7 +10,6 @@ mod etcd_load;
 pub mod features;
 pub mod history;
 pub mod kept;
-pub mod large_values;
 pub mod program;
 pub mod record;
 mod record_etcd;

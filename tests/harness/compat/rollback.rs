@@ -30,8 +30,6 @@ struct Site {
     cluster: Cluster,
     expected: BTreeMap<String, String>,
     round: u64,
-    /// Whether the old program has value files and archives.
-    has_files: bool,
 }
 
 /// Text without spaces that compresses to about half, and differs for each number.
@@ -59,16 +57,15 @@ pub(super) fn check_late_hold(old: &Path, new: &Path) {
 /// Upgrades a cluster with a hold, returns to the old program, and then upgrades without a hold.
 /// Each program comes with the feature level that it supports.
 pub(super) fn check((old, old_level): (&Path, u32), (new, new_level): (&Path, u32)) {
-    let has_files = old_level >= 4;
-    let extra = if has_files { SMALL_FILES } else { "" }.to_owned();
+    let extra = SMALL_FILES.to_owned();
     let mut cluster =
         Cluster::with(&old.to_string_lossy(), &Settings { extra, ..Default::default() });
     cluster.set_variable("KVCTL_TIMEOUT", PATIENCE);
     cluster.start_all();
-    let mut site = Site { cluster, expected: BTreeMap::new(), round: 0, has_files };
+    let mut site = Site { cluster, expected: BTreeMap::new(), round: 0 };
     site.write(|_| true);
     site.verify();
-    let first_files = has_files.then(|| site.value_files());
+    let first_files = site.value_files();
 
     site.cluster.server_mut("s1").hold_level(Some(old_level));
     site.restart_all(new);
@@ -76,7 +73,7 @@ pub(super) fn check((old, old_level): (&Path, u32), (new, new_level): (&Path, u3
         site.cluster.transfer_leadership(leader);
         site.write(|number| number % 8 == 1);
     }
-    first_files.iter().for_each(|files| site.collect_garbage(files));
+    site.collect_garbage(&first_files);
     let status = eventually("a status", LIMIT, || site.cluster.status());
     assert_eq!(status["feature_level"], old_level);
     assert_eq!(status["feature_level_held_by"], json!(["s1"]));
@@ -98,14 +95,12 @@ pub(super) fn check((old, old_level): (&Path, u32), (new, new_level): (&Path, u3
     site.verify();
     eprintln!("all servers run the new program at level {new_level}, and have every key");
 
-    if has_files {
         fs::remove_dir_all(site.cluster.directory().join("archive")).expect("it is there");
         archive::run_until_current(&site.cluster, &old.to_string_lossy(), "");
         site.write(|number| number % 8 == 2);
         archive::run_until_current(&site.cluster, &old.to_string_lossy(), "");
         site.verify();
         eprintln!("the old program still writes an archive, and the new one restores it");
-    }
 }
 
 impl Site {
@@ -181,13 +176,11 @@ impl Site {
             let damage = events.iter().find(|line| line.contains("damaged"));
             assert_eq!(damage, None, "{id} could not read its data");
         }
-        if self.has_files {
             archive::catch_up(cluster, "");
             cluster.kvctl(&["backup", "verify", "archive"]).expect_code(0);
             cluster.kvctl(&["backup", "extract", "archive", "extracted"]).expect_code(0);
             let shown = cluster.kvctl(&["snapshot", "show", "extracted"]).expect_code(0);
             check("the archive", &shown.stdout);
             fs::remove_file(cluster.directory().join("extracted")).expect("it is there");
-        }
     }
 }

@@ -5,13 +5,13 @@
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use serde_json::{Value, json};
+use serde_json::Value;
 
 use super::etcd_load::{EtcdLoad, start_secured};
 use super::features::FeatureLoad;
 use super::replay::EXTRA;
 use super::traffic::{PATIENCE, Traffic};
-use super::{large_values, rollback};
+use super::rollback;
 use crate::cluster::{Cluster, Settings, clean_command, eventually, run};
 
 /// Answers to every client between two steps.
@@ -22,32 +22,28 @@ const LIMIT: Duration = Duration::from_secs(60);
 /// More large writes than any server needs to replace its log by a snapshot.
 const FILLING_WRITES_MAX: u32 = 1000;
 
-/// Succeeds only if no earlier attempt has.
-const TXN: &[u8] = b"if version(txn/a) = 0\nthen set txn/a 1\nset txn/b 2\n";
-
 /// The clients that every step waits for.
 struct Clients {
     native: Traffic,
-    /// `None` if the release does not serve etcd's API.
-    etcd: Option<EtcdLoad>,
+    etcd: EtcdLoad,
 }
 
 impl Clients {
     fn wait_for_responses(&self) {
         self.native.wait_for(ANSWERS);
-        self.etcd.iter().for_each(EtcdLoad::use_every_server);
+        self.etcd.use_every_server();
     }
 
     /// Must be called before a server is stopped.
     fn drain(&self, id: &str) {
-        self.etcd.iter().for_each(|etcd| etcd.drain(id));
+        self.etcd.drain(id);
     }
 
     /// Starts a server, and uses it once it has caught up.
     fn restart(&self, cluster: &mut Cluster, id: &str) {
         cluster.start(id);
         wait_until_caught_up(cluster, id);
-        self.etcd.iter().for_each(|etcd| etcd.add(cluster.server(id)));
+        self.etcd.add(cluster.server(id));
     }
 }
 
@@ -60,27 +56,19 @@ impl Clients {
 /// # Panics
 /// If a server does not start, or the cluster does not go on.
 pub fn upgrade(old: &Path, new: &Path) -> Result<(), String> {
-    let old_level = feature_level(old);
-    if old_level < 3 {
-        large_values::check(&old.to_string_lossy(), old_level, &new.to_string_lossy());
-    } else {
-        rollback::check_late_hold(old, new);
-        rollback::check((old, old_level), (new, feature_level(new)));
-    }
+    rollback::check_late_hold(old, new);
+    rollback::check((old, feature_level(old)), (new, feature_level(new)));
     let settings = Settings { extra: EXTRA.to_owned(), ..Settings::default() };
     let mut cluster = Cluster::with(&old.to_string_lossy(), &settings);
     cluster.set_variable("KVCTL_TIMEOUT", PATIENCE);
-    let etcd = (old_level >= 3).then(|| start_secured(&mut cluster));
+    let etcd = start_secured(&mut cluster);
     cluster.start_all();
     cluster.leader();
     let native = Traffic::start(&[old, new, old, new], cluster.config());
     let clients = Clients { native, etcd };
     clients.wait_for_responses();
-    match old_level {
-        0 => from_level_0(&mut cluster, old, new, &clients),
-        _ => with_features(&mut cluster, old, new, &clients),
-    }
-    clients.etcd.into_iter().for_each(EtcdLoad::finish);
+    with_features(&mut cluster, old, new, &clients);
+    clients.etcd.finish();
     let (history, longest) = clients.native.stop();
     let (operations, keys) = history.size();
     eprintln!("{operations} operations on {keys} keys; the longest took {longest:?}");
@@ -99,36 +87,14 @@ pub fn upgrade(old: &Path, new: &Path) -> Result<(), String> {
     Ok(())
 }
 
-/// The feature level that a program supports. The first release does not print one.
+/// The feature level that a program supports.
 fn feature_level(program: &Path) -> u32 {
     let version = run(clean_command(&program.to_string_lossy()), &["version"], b"").stdout;
     let level = version.lines().find_map(|line| line.strip_prefix("feature level "));
-    level.map_or(0, |level| level.parse().expect("a level is a number"))
+    level.and_then(|level| level.parse().ok()).expect("the program prints its level")
 }
 
-/// Upgrades from a release without transactions, which are refused until its last server is gone.
-fn from_level_0(cluster: &mut Cluster, old: &Path, new: &Path, clients: &Clients) {
-    exchange(cluster, &["s1", "s2"], (new, "the new program"), clients);
-    eventually("the status to name the old member", LIMIT, || {
-        (cluster.status()?["held_back_by"] == json!(["s3"])).then_some(())
-    });
-    // With s3 as the last leader, s1 is the follower that sends the old s2 a new snapshot.
-    for leader in ["s1", "s3"] {
-        cluster.transfer_leadership(leader);
-        let refused = cluster.kvctl_with_input(&["txn", "-"], TXN).expect_code(6).stderr;
-        assert!(refused.contains("s3"), "{refused}");
-        eprint!("a transaction while {leader} leads: {refused}");
-    }
-    exchange(cluster, &["s2", "s1"], (old, "the old program again"), clients);
-    exchange(cluster, &["s3", "s2", "s1"], (new, "the new program"), clients);
-    cluster.server("s1").events().wait_for_event("feature-level", LIMIT);
-    let done = cluster.kvctl_with_input(&["txn", "-"], TXN).expect_code(0).stdout;
-    eprint!("the same transaction now:\n{done}");
-    keep_out(cluster, old, new, clients);
-}
-
-/// Upgrades from a release with transactions, leases and watches, which clients of both versions
-/// use throughout.
+/// Upgrades while clients of both versions use transactions, leases and watches.
 fn with_features(cluster: &mut Cluster, old: &Path, new: &Path, clients: &Clients) {
     let loads =
         [("old", old), ("new", new)].map(|(name, it)| FeatureLoad::start(name, it, cluster));
@@ -183,7 +149,7 @@ fn keep_out(cluster: &mut Cluster, old: &Path, new: &Path, clients: &Clients) {
     eprint!("s2, with the old program: {}", refused.stderr);
     cluster.use_program(&new.to_string_lossy());
     let saved = cluster.kvctl(&["snapshot", "show", &backup, "leased"]).expect_code(0).stdout;
-    assert_eq!(saved.is_empty(), feature_level(old) < 2, "a backup has leases from level 2 on");
+    assert!(!saved.is_empty(), "the backup has the key with a lease");
     clients.restart(cluster, "s2");
 }
 
@@ -243,13 +209,11 @@ fn exchange(
         }
         clients.wait_for_responses();
         restart_from_snapshot(cluster, id, clients);
-        if feature_level(program) >= 3 {
-            cluster.kvctl(&["health", "--wait=60s"]).expect_code(0);
-        }
+        cluster.kvctl(&["health", "--wait=60s"]).expect_code(0);
         clients.wait_for_responses();
         eprintln!("{id} runs {name}");
         if at == 0 {
-            join_and_leave(cluster, name, clients);
+            join_and_leave(cluster, name);
         }
     }
 }
@@ -268,14 +232,12 @@ fn wait_until_caught_up(cluster: &Cluster, id: &str) {
     });
 }
 
-fn join_and_leave(cluster: &mut Cluster, name: &str, clients: &Clients) {
+fn join_and_leave(cluster: &mut Cluster, name: &str) {
     let id = cluster.start_joining();
     cluster.server(&id).events().wait_for_event("joining", LIMIT);
     let address = cluster.server(&id).address().to_string();
-    let mut add = vec!["member", "add", &id, "--timeout", "60s"];
     // With TLS, the command must confirm the address.
-    add.extend(clients.etcd.is_some().then_some(&*address));
-    cluster.kvctl(&add).expect_code(0);
+    cluster.kvctl(&["member", "add", &id, &address, "--timeout", "60s"]).expect_code(0);
     wait_until_caught_up(cluster, &id);
     cluster.kvctl(&["member", "remove", &id, "--yes", "--timeout", "60s"]).expect_code(0);
     cluster.server_mut(&id).stop();

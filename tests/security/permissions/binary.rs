@@ -8,7 +8,7 @@ use kvstore::wire::auth::{AuthFailure, Login, Secret};
 use kvstore::wire::frame::{self, FRAME_BYTES_MAX};
 use kvstore::wire::handshake::VersionRange;
 use kvstore::wire::request::{Get, Write};
-use kvstore::wire::{
+use kvstore::wire::{PROTOCOL_VERSION_MAX, 
     ClusterClaim, Consistency, Frame, Hello, Kind, Message, Response, Role, Route,
 };
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -81,10 +81,16 @@ impl Connection {
         })
     }
 
-    /// Connects as a caller of the matrix: with a password in version 5, else with a certificate.
-    pub(crate) fn of(fixture: &Fixture, id: &str, who: Who, version: u16) -> Connection {
+    /// Connects as a caller of the matrix, with its certificate.
+    pub(crate) fn of(fixture: &Fixture, id: &str, who: Who) -> Connection {
         let name = who.name();
-        if version < 5 || matches!(who, Who::Anonymous | Who::Stranger) {
+        Self::open(fixture, id, (who != Who::Anonymous).then_some(&name), PROTOCOL_VERSION_MAX)
+    }
+
+    /// The same with a password, if the caller has one.
+    pub(crate) fn logged_in(fixture: &Fixture, id: &str, who: Who, version: u16) -> Connection {
+        let name = who.name();
+        if matches!(who, Who::Anonymous | Who::Stranger) {
             return Self::open(fixture, id, (who != Who::Anonymous).then_some(&name), version);
         }
         let mut connection = Connection::open(fixture, id, Some("root"), version);

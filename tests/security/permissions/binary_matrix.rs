@@ -49,12 +49,12 @@ struct Case {
     rule: Rule,
 }
 
-fn case<M: Message + std::fmt::Debug>(since: u16, request: M, rule: impl Into<Rule>) -> Case {
+fn case<M: Message + std::fmt::Debug>(request: M, rule: impl Into<Rule>) -> Case {
     let frame = Frame { kind: M::KIND, request_id: 0, body: body_of(&request) };
     Case {
         label: format!("{request:?}").chars().take(200).collect(),
         frame,
-        since,
+        since: PROTOCOL_VERSION_MIN,
         rule: rule.into(),
     }
 }
@@ -113,24 +113,23 @@ fn reads() -> Vec<Case> {
     let results = |txn| query(QuerySubject::TxnResults { txn, outcome, from: Default::default() });
     let deleting = Transaction { otherwise: vec![TxnOperation::Delete(all())], ..txn.clone() };
     vec![
-        case(3, get("k/a", consistency), Read(Narrow)),
-        case(3, get("k/b", Consistency::Stale), Read(Wide)),
-        case(3, prefix(), Read(Wide)),
-        case(3, scan(Selection::Range { from: "k/a".into(), to: None }, None), Root),
-        case(4, ScanAt { at, scan: prefix().into() }, Read(Wide)),
-        case(4, query(QuerySubject::Key { key: "k/a".into(), revision }), Read(Narrow)),
+        case(get("k/a", consistency), Read(Narrow)),
+        case(get("k/b", Consistency::Stale), Read(Wide)),
+        case(prefix(), Read(Wide)),
+        case(scan(Selection::Range { from: "k/a".into(), to: None }, None), Root),
+        case(ScanAt { at, scan: prefix().into() }, Read(Wide)),
+        case(query(QuerySubject::Key { key: "k/a".into(), revision }), Read(Narrow)),
         case(
-            4,
             query(QuerySubject::Changes { keys: all(), from: None, through: None }),
             Read(Wide),
         ),
-        case(4, results(txn.clone()), Read(Wide)),
-        case(4, results(deleting), Read(Wide)),
-        case(4, watch(all(), None), Read(Wide)),
-        case(4, watch(all(), Some(2)), Read(Wide)),
-        case(5, ReadTxn { timeout_ms, consistency, route, txn: txn.into() }, Read(Wide)),
-        case(6, usage("k/"), Read(Wide)),
-        case(6, usage(""), Root),
+        case(results(txn.clone()), Read(Wide)),
+        case(results(deleting), Read(Wide)),
+        case(watch(all(), None), Read(Wide)),
+        case(watch(all(), Some(2)), Read(Wide)),
+        case(ReadTxn { timeout_ms, consistency, route, txn: txn.into() }, Read(Wide)),
+        case(usage("k/"), Read(Wide)),
+        case(usage(""), Root),
     ]
 }
 
@@ -150,30 +149,29 @@ fn writes() -> Vec<Case> {
     let (none, absent) = (Condition::None, Condition::Absent);
     let reserved = Nothing.failing("only the leader can propose");
     vec![
-        case(3, command(Operation::Set { key, value: b"", condition: none }), Write(Narrow)),
-        case(3, command(Operation::Set { key, value: b"", condition: absent }), ReadWrite(Narrow)),
-        case(3, command(Operation::Delete { key, condition: none }), Write(Narrow).after(keys)),
-        case(3, command(Operation::Delete { key, condition: absent }), ReadWrite(Narrow)),
-        case(3, command(Operation::DeletePrefix { prefix: b"k/" }), Write(Wide).after(keys)),
-        case(4, txn(reading(all())), Read(Wide)),
-        case(4, txn(delete), Write(Wide).after(keys)),
-        case(4, txn(set(SetLease::None)), Write(Narrow)),
-        case(4, txn(set(SetLease::Existing(lease()))), Write(Wide).after(keys)),
-        case(4, txn(Transaction { comparisons, ..set(SetLease::None) }), ReadWrite(Wide)),
+        case(command(Operation::Set { key, value: b"", condition: none }), Write(Narrow)),
+        case(command(Operation::Set { key, value: b"", condition: absent }), ReadWrite(Narrow)),
+        case(command(Operation::Delete { key, condition: none }), Write(Narrow).after(keys)),
+        case(command(Operation::Delete { key, condition: absent }), ReadWrite(Narrow)),
+        case(command(Operation::DeletePrefix { prefix: b"k/" }), Write(Wide).after(keys)),
+        case(txn(reading(all())), Read(Wide)),
+        case(txn(delete), Write(Wide).after(keys)),
+        case(txn(set(SetLease::None)), Write(Narrow)),
+        case(txn(set(SetLease::Existing(lease()))), Write(Wide).after(keys)),
+        case(txn(Transaction { comparisons, ..set(SetLease::None) }), ReadWrite(Wide)),
         case(
-            4,
             txn(Transaction { fences: fences.clone(), ..set(SetLease::None) }),
             ReadWrite(Wide),
         ),
-        case(4, action(Action::Compact(Revision(2))), Root),
-        case(4, action(Action::Grant(None, Ttl::at_least(Duration::from_hours(1)).unwrap())), User),
-        case(4, action(Action::Revoke(lease())), Write(Wide).after(keys)),
-        case(8, action(Action::FencedCompact(Revision(2), fences.clone())), Root),
-        case(8, action(Action::FencedRevoke(lease(), fences)), ReadWrite(Wide).after(keys)),
-        case(3, action(Action::RaiseLevel(FeatureLevel::ETCD)), reserved),
-        case(3, action(Action::CompactThrough(Revision(2))), reserved),
-        case(3, action(Action::MarkMinute(1)), reserved),
-        case(3, action(Action::Expire(Grant { index: 1, id: lease() })), reserved),
+        case(action(Action::Compact(Revision(2))), Root),
+        case(action(Action::Grant(None, Ttl::at_least(Duration::from_hours(1)).unwrap())), User),
+        case(action(Action::Revoke(lease())), Write(Wide).after(keys)),
+        Case { since: 8, ..case(action(Action::FencedCompact(Revision(2), fences.clone())), Root) },
+        Case { since: 8, ..case(action(Action::FencedRevoke(lease(), fences)), ReadWrite(Wide).after(keys)) },
+        case(action(Action::RaiseLevel(FeatureLevel::ETCD)), reserved),
+        case(action(Action::CompactThrough(Revision(2))), reserved),
+        case(action(Action::MarkMinute(1)), reserved),
+        case(action(Action::Expire(Grant { index: 1, id: lease() })), reserved),
     ]
 }
 
@@ -181,25 +179,25 @@ fn leases_and_cluster() -> Vec<Case> {
     let (timeout_ms, consistency, route) = (TIMEOUT_MS, Consistency::Linearizable, Route::Any);
     // There is no such server, so a permitted request fails.
     let (id, unknown) = (|| "s9".to_owned(), Root.failing("s9"));
-    let change = |change| case(3, Change { timeout_ms, change }, unknown);
+    let change = |change| case(Change { timeout_ms, change }, unknown);
     let snapshot = SnapshotRequest { timeout_ms, consistency, route };
-    let export = |format| case(6, ExportRequest(snapshot, format), Root);
+    let export = |format| case(ExportRequest(snapshot, format), Root);
     let renewal = lease_request(LeaseSubject::KeepAlive(lease()));
     vec![
-        case(4, renewal, Write(Wide).after(Fixture::put_keys)),
-        case(4, lease_request(LeaseSubject::Show(lease(), Bytes::new())), Read(Wide)),
-        case(4, lease_request(LeaseSubject::without_keys(lease())), User),
-        case(4, lease_request(LeaseSubject::List(None)), Read(Wide)),
-        case(3, Status { timeout_ms }, User),
-        case(4, Features { timeout_ms }, User),
-        case(5, Certificates { timeout_ms }, User),
-        case(5, Details { timeout_ms }, User),
-        case(3, Log { timeout_ms, from: 1, limit: 1 }, Root),
-        case(3, snapshot, Root),
+        case(renewal, Write(Wide).after(Fixture::put_keys)),
+        case(lease_request(LeaseSubject::Show(lease(), Bytes::new())), Read(Wide)),
+        case(lease_request(LeaseSubject::without_keys(lease())), User),
+        case(lease_request(LeaseSubject::List(None)), Read(Wide)),
+        case(Status { timeout_ms }, User),
+        case(Features { timeout_ms }, User),
+        case(Certificates { timeout_ms }, User),
+        case(Details { timeout_ms }, User),
+        case(Log { timeout_ms, from: 1, limit: 1 }, Root),
+        case(snapshot, Root),
         export(ExportFormat::Etcd),
         export(ExportFormat::Replica),
-        case(6, FeedRequest { timeout_ms, after: 1, durable: 1 }, Root),
-        case(3, Transfer { timeout_ms, to: Some(id()) }, unknown),
+        case(FeedRequest { timeout_ms, after: 1, durable: 1 }, Root),
+        case(Transfer { timeout_ms, to: Some(id()) }, unknown),
         change(MemberChange::AddVoter { id: id(), address: None }),
         change(MemberChange::AddLearner { id: id(), address: None }),
         change(MemberChange::Promote { id: id() }),
@@ -216,15 +214,15 @@ fn clients() -> Vec<Case> {
         PrefixQuota { prefix: prefix(), bytes_max: None, keys_max: Some(1000), only_warns: false };
     let set = QuotaChange::Set(limits);
     vec![
-        case(7, ActivityRequest { timeout_ms: TIMEOUT_MS }, Root),
-        case(7, quota(None), User),
-        case(7, quota(Some(set)), Root),
-        case(7, quota(Some(QuotaChange::Remove("none/".into()))), Root.failing("has no quota")),
+        case(ActivityRequest { timeout_ms: TIMEOUT_MS }, Root),
+        case(quota(None), User),
+        case(quota(Some(set)), Root),
+        case(quota(Some(QuotaChange::Remove("none/".into()))), Root.failing("has no quota")),
     ]
 }
 
 fn auth() -> Vec<Case> {
-    let call = |request, rule| case(5, AuthCall { timeout_ms: TIMEOUT_MS, request }, rule);
+    let call = |request, rule| case(AuthCall { timeout_ms: TIMEOUT_MS, request }, rule);
     let (name, present, absent) =
         (|| "target".to_owned(), Root.after(add_target), Root.after(delete_target));
     let permission = Permission::new(PermissionKind::Read, &all());
@@ -246,7 +244,7 @@ fn auth() -> Vec<Case> {
         call(AuthRequest::Enable, Root.into()),
         call(AuthRequest::Disable, Root.into()),
         // It replaces the caller of each connection, so it comes last.
-        case(5, login("reader", "reader"), Nothing.after(Fixture::enable_auth)),
+        case(login("reader", "reader"), Nothing.after(Fixture::enable_auth)),
     ]
 }
 
@@ -320,14 +318,19 @@ pub(crate) fn each_protocol_version_allows_exactly_the_permitted_callers(fixture
     for version in PROTOCOL_VERSION_MIN..=PROTOCOL_VERSION_MAX {
         let (leader, follower) = fixture.leader_and_follower();
         let mut callers = [[Who::Anonymous, Who::Stranger].as_slice(), &USERS].concat();
-        callers.extend((version >= 5).then_some(Who::Invalid));
+        // One version has its callers log in, and the other identifies them by certificates.
+        let logs_in = version == PROTOCOL_VERSION_MIN;
+        callers.extend(logs_in.then_some(Who::Invalid));
         let mut connections = BTreeMap::new();
         for Case { label, frame, since, rule } in cases() {
             let needs_leader =
                 matches!(frame.kind, Kind::WRITE | Kind::LEASE | Kind::CHANGE | Kind::TRANSFER);
             let id = if needs_leader { leader } else { follower };
             let mut send = |who| {
-                let connect = || Connection::of(fixture, id, who, version);
+                let connect = || match logs_in {
+                    true => Connection::logged_in(fixture, id, who, version),
+                    false => Connection::of(fixture, id, who),
+                };
                 let connection = connections.entry((id, who)).or_insert_with(connect);
                 outcome(&connection.exchange(fixture, frame.kind, &frame.body).unwrap())
             };

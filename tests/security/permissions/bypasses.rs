@@ -38,7 +38,7 @@ pub(crate) fn calls_that_change_the_cluster_are_checked_before_they_start(fixtur
         assert_eq!(client.grpc(fixture, method, &request), Outcome::Denied);
     }
     let (timeout_ms, change) = (TIMEOUT_MS, MemberChange::Remove { id: follower.into() });
-    let mut connection = Connection::of(fixture, leader, Who::ReadWriter, 4);
+    let mut connection = Connection::of(fixture, leader, Who::ReadWriter);
     assert_eq!(connection.outcome(fixture, &Change { timeout_ms, change }), Outcome::Denied);
     assert_eq!(connection.outcome(fixture, &Transfer { timeout_ms, to: None }), Outcome::Denied);
     assert_eq!((&list()["members"], fixture.state()), (&members, state));
@@ -77,7 +77,7 @@ pub(crate) fn an_open_ended_watch_is_not_checked_as_one_key(fixture: &mut Fixtur
         assert_eq!(create(keys), Outcome::Denied);
     }
     let open_ended = watch(Keys::Range("k/a".into(), None), Some(2));
-    let mut connection = Connection::of(fixture, "s2", Who::Reader, 4);
+    let mut connection = Connection::of(fixture, "s2", Who::Reader);
     assert_eq!(connection.outcome(fixture, &open_ended), Outcome::Denied);
 }
 
@@ -90,7 +90,7 @@ pub(crate) fn leases_do_not_reveal_key_names(fixture: &mut Fixture) {
     let with_keys = json!({ "ID": LEASE, "keys": true });
     assert_eq!(client.grpc(fixture, method, &with_keys), Outcome::Denied);
     // A cursor must not allow a search for the names.
-    let mut connection = Connection::of(fixture, leader, Who::Partial, 4);
+    let mut connection = Connection::of(fixture, leader, Who::Partial);
     for after in ["", "k/a", "k/b"] {
         let show = lease_request(LeaseSubject::Show(lease(), after.into()));
         assert_eq!(connection.outcome(fixture, &show), Outcome::Denied);
@@ -118,7 +118,7 @@ pub(crate) fn no_member_or_gateway_lends_its_identity(fixture: &mut Fixture) {
     let (attempt, mut out) = (Attempt { request: 1, number: 1 }, BytesMut::new());
     let (caller, operation) = (Caller::Server, ForwardedOperation::Write(set("x", None).command));
     let message = ForwardMessage::Request { attempt, caller, timeout_ms: TIMEOUT_MS, operation };
-    let mut connection = Connection::of(fixture, leader, Who::ReadWriter, 5);
+    let mut connection = Connection::of(fixture, leader, Who::ReadWriter);
     let response = connection.response(fixture, &Status { timeout_ms: TIMEOUT_MS });
     let Response::Status(status) = response else { panic!("{response:?}") };
     let to = Recipient { incarnation: Incarnation(status.incarnation), boot: Boot(status.boot) };
@@ -129,32 +129,17 @@ pub(crate) fn no_member_or_gateway_lends_its_identity(fixture: &mut Fixture) {
     assert_eq!(fixture.state(), state);
 }
 
-pub(crate) fn released_protocol_versions_get_an_error_that_they_can_decode(fixture: &mut Fixture) {
-    let (leader, _) = fixture.leader_and_follower();
-    for (version, who) in
-        [3, 4].into_iter().flat_map(|it| [(it, Who::Anonymous), (it, Who::Reader)])
-    {
-        let mut connection = Connection::of(fixture, leader, who, version);
-        let response = connection.response(fixture, &set("k/a", None));
-        let Response::Error(error) = response else { panic!("{response:?}") };
-        assert_eq!(
-            (error.code, error.outcome),
-            (ErrorCode::Invalid, RequestOutcome::NothingHappened)
-        );
-    }
-}
-
 /// The matrix has the history, conditions and fences. These requests hide what they read.
 pub(crate) fn indirect_reads_reveal_nothing(fixture: &mut Fixture) {
     fixture.put_keys();
     let (leader, _) = fixture.leader_and_follower();
-    let mut writer = Connection::of(fixture, leader, Who::Writer, 4);
+    let mut writer = Connection::of(fixture, leader, Who::Writer);
     for condition in [Condition::Absent, Condition::ModRevision(1), Condition::Value(b"guess")] {
         let operation = Operation::Set { key: b"k/b", value: b"", condition };
         let request = write(Command { session: None, operation }.to_bytes());
         assert_eq!(writer.outcome(fixture, &request), Outcome::Denied);
     }
-    let mut partial = Connection::of(fixture, leader, Who::Partial, 4);
+    let mut partial = Connection::of(fixture, leader, Who::Partial);
     let revision = Revision(fixture.revision());
     let outcome = TxnOutcome { revision, branch: Branch::Else, wrote: false };
     let results = |key: &'static str, after: Option<Bytes>| {
@@ -177,8 +162,8 @@ pub(crate) fn a_client_cannot_send_an_envelope(fixture: &mut Fixture) {
     let ((leader, _), state) = (fixture.leader_and_follower(), fixture.state());
     let envelope = Envelope { caller: Caller::Server, ..Envelope::default() };
     let request = write(envelope.wrap(&set("x", None).command));
-    for (who, version) in [(Who::Anonymous, 3), (Who::ReadWriter, 4), (Who::Root, 5)] {
-        let found = Connection::of(fixture, leader, who, version).outcome(fixture, &request);
+    for who in [Who::Anonymous, Who::ReadWriter, Who::Root] {
+        let found = Connection::of(fixture, leader, who).outcome(fixture, &request);
         assert!(
             matches!(&found, Outcome::Failed(it) if it.contains("only the leader")),
             "{found:?}"
@@ -190,7 +175,7 @@ pub(crate) fn a_client_cannot_send_an_envelope(fixture: &mut Fixture) {
 pub(crate) fn a_denied_keep_alive_changes_no_timer(fixture: &mut Fixture) {
     fixture.put_keys();
     let (leader, follower) = fixture.leader_and_follower();
-    let mut root = Connection::of(fixture, leader, Who::Root, 4);
+    let mut root = Connection::of(fixture, leader, Who::Root);
     let mut remaining_ms = || {
         let response = root.response(fixture, &lease_request(LeaseSubject::without_keys(lease())));
         let Response::Store(answer) = response else { panic!("{response:?}") };
@@ -201,7 +186,7 @@ pub(crate) fn a_denied_keep_alive_changes_no_timer(fixture: &mut Fixture) {
     let before = eventually("a second to pass", LIMIT, elapsed);
     let renewal = lease_request(LeaseSubject::KeepAlive(lease()));
     for who in [Who::Anonymous, Who::Reader, Who::Partial] {
-        let mut connection = Connection::of(fixture, leader, who, 4);
+        let mut connection = Connection::of(fixture, leader, who);
         assert_ne!(connection.outcome(fixture, &renewal), Outcome::Allowed);
         let client = Client::of(fixture, follower, who);
         let found = client.grpc(fixture, "Lease/LeaseKeepAlive", &json!({ "ID": LEASE }));

@@ -2,7 +2,7 @@
 //! and the ways around a check that have been found in etcd or are possible in kvctl.
 //!
 //! The tests share one cluster, and run one at a time because they compare its state. It has mutual
-//! TLS, because a certificate is the only identity that protocol versions 3 and 4 have.
+//! TLS, so that a caller can be identified by a certificate or by a password.
 
 mod binary;
 mod binary_matrix;
@@ -54,7 +54,6 @@ pub(crate) fn trials() -> Vec<Trial> {
         bypasses::an_open_ended_watch_is_not_checked_as_one_key,
         bypasses::leases_do_not_reveal_key_names,
         bypasses::no_member_or_gateway_lends_its_identity,
-        bypasses::released_protocol_versions_get_an_error_that_they_can_decode,
         bypasses::indirect_reads_reveal_nothing,
         bypasses::a_client_cannot_send_an_envelope,
         bypasses::a_denied_keep_alive_changes_no_timer,

@@ -67,7 +67,7 @@ pub(crate) fn a_revocation_holds_after_a_snapshot_install(fixture: &mut Fixture)
         events.find(|event| event["log_from"].as_u64() > Some(index))
     });
     let transfer = Transfer { timeout_ms: TIMEOUT_MS, to: Some(third.into()) };
-    let mut root = Connection::of(fixture, leader, Who::Root, 4);
+    let mut root = Connection::of(fixture, leader, Who::Root);
     assert_eq!(root.outcome(fixture, &transfer), Outcome::Allowed);
 
     fixture.start_servers();

@@ -35,11 +35,11 @@ fn assert_foreign(fixture: &Fixture, connection: &mut Connection, key: &str, tag
 
 pub(crate) fn a_user_cannot_replay_the_session_of_another(fixture: &mut Fixture) {
     let (leader, _) = fixture.leader_and_follower();
-    let mut owner = Connection::of(fixture, leader, Who::ReadWriter, 4);
+    let mut owner = Connection::of(fixture, leader, Who::ReadWriter);
     let tag = first_tag(fixture, &mut owner, 1);
     let first = owner.response(fixture, &set("k/a", Some(tag)));
     for who in [Who::Unprivileged, Who::Writer, Who::Root] {
-        assert_foreign(fixture, &mut Connection::of(fixture, leader, who, 4), "k/a", tag);
+        assert_foreign(fixture, &mut Connection::of(fixture, leader, who), "k/a", tag);
     }
     assert_eq!(owner.response(fixture, &set("k/a", Some(tag))), first);
 }
@@ -63,7 +63,7 @@ pub(crate) fn a_user_cannot_use_the_forwarding_session_of_a_member(fixture: &mut
     let (client, name) = (Client::of(fixture, follower, Who::ReadWriter), "k/forwarded");
     assert_eq!(client.grpc(fixture, "KV/Put", &key(name)), rules::Outcome::Allowed);
     let tag = fixture.cluster.servers().iter().find_map(|it| forwarded_tag(it.data(), name));
-    let mut same_user = Connection::of(fixture, leader, Who::ReadWriter, 4);
+    let mut same_user = Connection::of(fixture, leader, Who::ReadWriter);
     assert_foreign(fixture, &mut same_user, name, tag.expect("the log has the put"));
 
     let revision = fixture.revision();
@@ -74,7 +74,7 @@ pub(crate) fn a_user_cannot_use_the_forwarding_session_of_a_member(fixture: &mut
 pub(crate) fn a_retry_after_a_revocation_is_not_reported_as_not_applied(fixture: &mut Fixture) {
     fixture.add_read_writer("retrier");
     let (leader, _) = fixture.leader_and_follower();
-    let mut connection = Connection::open(fixture, leader, Some("retrier"), 5);
+    let mut connection = Connection::open(fixture, leader, Some("retrier"), 7);
     let tag = first_tag(fixture, &mut connection, 2);
     let (applied, next) =
         (set("k/a", Some(tag)), set("k/a", Some(SessionTag { sequence: 2, ..tag })));

@@ -29,7 +29,7 @@ fn assert_ended(fixture: &Fixture, user: Option<&str>, revoke: impl Fn(), expect
     let watches = ["k/busy", "k/idle"].map(|name| {
         let (stream, created) = open_watch(fixture, &client, name);
         assert_eq!(outcome(Ok(created)), Outcome::Allowed);
-        let mut connection = Connection::open(fixture, follower, None, 5);
+        let mut connection = Connection::open(fixture, follower, None, 7);
         if let Some(user) = user {
             assert_eq!(connection.outcome(fixture, &login(user, user)), Outcome::Allowed);
         }
@@ -40,7 +40,7 @@ fn assert_ended(fixture: &Fixture, user: Option<&str>, revoke: impl Fn(), expect
         (stream, connection, request)
     });
     // This watcher shares its page with the revoked one.
-    let mut permitted = Connection::of(fixture, follower, Who::Reader, 4);
+    let mut permitted = Connection::of(fixture, follower, Who::Reader);
     permitted.send(fixture, Kind::WATCH, &body_of(&watches[0].2));
 
     revoke();

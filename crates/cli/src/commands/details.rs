@@ -16,7 +16,7 @@ const SHOWN_KEYS_MAX: usize = 10;
 /// Everything that one server has reported.
 pub(super) struct ServerDetails {
     pub(super) status: ServerStatus,
-    /// `Ok(None)` if the server is unreachable, or its release has no such report.
+    /// `Ok(None)` if the server is unreachable.
     pub(super) details: Result<Option<DetailReport>, ServerCondition>,
 }
 
@@ -25,7 +25,7 @@ impl ServerDetails {
     pub(super) async fn request(client: &Client, status: &ClusterStatus) -> Vec<ServerDetails> {
         let request = |client: Client, it| async move { client.cluster().details_of(&it).await };
         let servers = status.servers.iter().cloned().zip(ask_each(client, status, request).await);
-        servers.map(|(status, it)| Self { status, details: it.unwrap_or(Ok(None)) }).collect()
+        servers.map(|(status, it)| Self { status, details: it.transpose() }).collect()
     }
 
     /// Its ID, or its address if the ID is unknown.
@@ -51,16 +51,12 @@ impl ServerDetails {
             .is_some_and(|it| !matches!(it.role, ServerRole::Joining | ServerRole::Removed))
     }
 
-    /// Why it refuses writes. Earlier releases have no quota, and report a full disk as a warning.
+    /// Why it refuses writes.
     pub(super) fn write_refusal(&self) -> Option<WriteRefusal> {
-        if let Some(details) = self.details() {
-            return details.write_refusal.clone();
-        }
-        let is_full = self.report()?.warnings.iter().any(|text| text.starts_with("no space"));
-        is_full.then_some(WriteRefusal::DISK_FULL)
+        self.details()?.write_refusal.clone()
     }
 
-    /// The settings that should be equal on all servers. Earlier releases report only the timing.
+    /// The settings that should be equal on all servers.
     pub(super) fn settings(&self) -> Vec<(String, String)> {
         let Some(timing) = self.report().map(|report| report.timing) else { return Vec::new() };
         let time = |ms: u32| match ms % 1000 {

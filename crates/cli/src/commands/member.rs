@@ -180,8 +180,6 @@ fn member_json(member: &Member) -> Value {
         "incarnation": format!("{:016x}", member.incarnation),
         "matched": member.matched,
         "state": member.feed.map(feed_word),
-        // The former name of `state`.
-        "gets": member.feed.map(feed_word),
         "sending": member.sending.map(progress_json),
         "heard_ms_ago": member.heard_ms_ago,
     })

@@ -242,8 +242,7 @@ fn warnings(status: &ClusterStatus) -> Vec<String> {
     for report in status.reports() {
         let receiving = report.receiving.as_ref();
         let receiving = receiving.map(|it| format!("receiving {} from {}", it.progress, it.from));
-        let warnings = report.warnings.iter().filter(|text| !is_about_a_servers_file(text));
-        for text in receiving.into_iter().chain(warnings.cloned()) {
+        for text in receiving.into_iter().chain(report.warnings.iter().cloned()) {
             match told.iter_mut().find(|(other, _)| *other == text) {
                 Some((_, servers)) => servers.push(&report.node),
                 None => told.push((text, vec![&report.node])),
@@ -251,13 +250,6 @@ fn warnings(status: &ClusterStatus) -> Vec<String> {
         }
     }
     told.into_iter().map(|(text, servers)| format!("{}: {text}", servers.join(" "))).collect()
-}
-
-/// Servers of earlier versions warn in every status that their own configuration file does not list
-/// the present members. That does no harm, so it is left out; [`outdated`] checks the file that
-/// this program reads, which does matter.
-fn is_about_a_servers_file(warning: &str) -> bool {
-    warning.starts_with("the configuration lists ")
 }
 
 /// Says how the file that lists these servers differs from the cluster, and what to do about it.
@@ -281,18 +273,4 @@ fn outdated(file: &Path, listed: &[Endpoint], status: &ClusterStatus) -> Option<
     let fine = if is_fine { " Every member responds." } else { "" };
     let advice = outdated.advice();
     Some(format!("{} is out of date: {outdated}.{fine} Update the file {advice}.", file.display()))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::is_about_a_servers_file;
-
-    #[test]
-    fn what_older_servers_say_of_their_files_is_known() {
-        assert!(is_about_a_servers_file(
-            "the configuration lists s1 127.0.0.1:10000, but the members of the cluster are s2 \
-             127.0.0.1:10001; the cluster's own list counts"
-        ));
-        assert!(!is_about_a_servers_file("its disk is slow"));
-    }
 }

@@ -22,7 +22,7 @@ pub(super) async fn run(context: &CommandContext, args: DuArgs) -> Result<(), Fa
     let consistency = if stale { Consistency::Stale } else { Consistency::Linearizable };
     let report = context.client().usage(&query, consistency).await;
     let report = report.map_err(|error| context.read_failed(&Selection::Other, error))?;
-    // Older servers have no quotas, and a stale read must work without a leader.
+    // A stale read must work without a leader.
     let quotas = if stale { None } else { context.client().quotas(None).await.ok() };
     let mut quotas = quotas.unwrap_or_default();
     quotas.retain(|QuotaStatus { quota, .. }| {

@@ -84,7 +84,6 @@ fn member_json(
     let state = match state {
         MemberState::Up => "up",
         MemberState::Unreachable => "unreachable",
-        MemberState::Unsupported => "unsupported",
     };
     json!({
         "id": listed.id,

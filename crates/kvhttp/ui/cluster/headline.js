@@ -103,9 +103,6 @@ function withSilentLeader(cluster) {
   const isFollowed = reporting.some(({ report }) => report.leader === latest?.id);
   if (!latest || !leader || !isFollowed || cluster.demo) return undefined;
   if (!model.hasMajority(cluster, cluster.members)) return undefined;
-  if (leader.state === "unsupported") {
-    return withMajority(cluster, `${leader.id} leads term ${latest.term}`, cluster.members);
-  }
   if (leader.state === "up") return undefined;
   return {
     tone: "warn",

@@ -23,7 +23,7 @@ export function memberKey({ member }) {
 
 /** @param {Member} member */
 export function isReachable(member) {
-  return member.state === "up" || member.state === "unsupported";
+  return member.state === "up";
 }
 
 /**

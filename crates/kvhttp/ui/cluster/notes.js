@@ -25,9 +25,6 @@ export function createNotes() {
  */
 function notesOf(member) {
   const { id } = member;
-  if (member.state === "unsupported") {
-    return [{ key: id, text: `${id} runs an older version, which cannot report its role or log.` }];
-  }
   if (!isReporting(member) || !member.report.receiving) return [];
   const { from, bytes, done_bytes } = member.report.receiving;
   const amount = `${(done_bytes / 1e6).toFixed(1)} of ${(bytes / 1e6).toFixed(1)} MB`;

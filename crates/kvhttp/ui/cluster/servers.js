@@ -108,7 +108,6 @@ function lagText({ cluster, member }) {
 /** @param {Row} row */
 function stateText({ cluster, member }) {
   const { id, state, age_ms } = member;
-  if (state === "unsupported") return "connected";
   // Reports are requested only while a page is open, so their age does not date the failure.
   if (state === "unreachable" && age_ms !== null) return `${state}; report ${uptime(age_ms)} old`;
   if (state !== "up") return model.stateOf(cluster, member);

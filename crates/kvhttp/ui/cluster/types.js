@@ -16,7 +16,7 @@
  * @property {string} [incarnation] Distinguishes a wiped server from the member that it replaces.
  * @property {"voter" | "learner" | "joining"} kind
  * @property {string} address
- * @property {"up" | "unreachable" | "unsupported" | "stopped" | "paused"} state
+ * @property {"up" | "unreachable" | "stopped" | "paused"} state
  * @property {number | null} age_ms
  * @property {Report | null} report Unless the member is up, this is its last report.
  */

@@ -81,14 +81,14 @@ impl Cluster {
         self.transport.certificates(server).await
     }
 
-    /// The version, disk and settings of one server; `None` if its release does not report them.
+    /// The version, disk and settings of one server.
     ///
     /// # Errors
     /// The server did not respond.
     pub async fn details_of(
         &self,
         server: &Endpoint,
-    ) -> Result<Option<DetailReport>, ServerCondition> {
+    ) -> Result<DetailReport, ServerCondition> {
         self.transport.details(server).await
     }
 

@@ -5,12 +5,10 @@ use super::diagnose;
 use super::endpoint::Endpoint;
 use super::error::{ClientError, ServerCondition};
 use super::login::login_timeout;
-use super::options::RetryLimit;
-use super::server_pool::ServerChoice;
 use super::status::{ClusterStatus, ServerStatus};
 use super::transport::Transport;
 use crate::store::auth::AuthError;
-use crate::store::{FeatureLevel, Revision};
+use crate::store::Revision;
 use crate::wire::Response;
 use crate::wire::admin::{Change, Changed, MemberChange, Transfer, Transferred};
 use crate::wire::auth::{AuthRequest, AuthResponse};
@@ -76,12 +74,6 @@ impl Transport {
     ) -> Result<FeatureReport, ServerCondition> {
         let index = self.inner.find(server)?;
         let patience = self.status_timeout();
-        let reach = self.inner.pool.reach(ServerChoice::Only(index), None, RetryLimit::OneAttempt);
-        if let Ok(Ok(pooled)) = tokio::time::timeout(patience, reach).await
-            && pooled.connection.welcome.level == FeatureLevel::BASE
-        {
-            return Ok(FeatureReport::default());
-        }
         let request = Request::Features(Features { timeout_ms: 0 });
         match diagnose::ask(&self.inner.pool, index, request, patience).await? {
             Response::Store(answer) if let StoreAnswer::Features(report) = *answer => Ok(report),

@@ -2,7 +2,6 @@
 
 use super::endpoint::Endpoint;
 use super::transport::Transport;
-use crate::wire::PROTOCOL_VERSION_TLS;
 use crate::wire::frame::{Kind, Message};
 use crate::wire::tls::{CertificateExpiry, CertificateReport, Certificates};
 
@@ -11,7 +10,7 @@ impl Transport {
     pub(crate) async fn certificates(&self, server: &Endpoint) -> Option<Vec<CertificateExpiry>> {
         self.inner.options.security.tls.as_ref()?;
         let request = |timeout_ms| Certificates { timeout_ms };
-        let response = self.inspect(server, PROTOCOL_VERSION_TLS, request).await.ok()??;
+        let response = self.inspect(server, request).await.ok()?;
         let body = (response.kind == Kind::CERTIFICATE_REPORT).then_some(&response.body)?;
         CertificateReport::decode_body(body).ok().map(|report| report.0)
     }

@@ -14,16 +14,13 @@ use crate::wire::frame::{self, Frame, HANDSHAKE_FRAME_BYTES_MAX, Kind, Message};
 use crate::wire::handshake::VersionRange;
 use crate::wire::relay::{Directions, RELAY_FRAME_BYTES_MAX, RELAY_HELLO, Relay, fingerprint};
 use crate::wire::response::ErrorReply;
-use crate::wire::{Answer, ClusterClaim, ErrorCode, Hello, Refused, RefusedReason, Role, Welcome};
+use crate::wire::{Answer, ClusterClaim, Hello, Refused, RefusedReason, Role, Welcome};
 use bytes::BytesMut;
 use std::io;
 use std::pin::pin;
 use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::{sleep, timeout};
-
-/// The first protocol version with a login.
-const LOGIN_VERSION: u16 = 5;
 
 /// How long a direct connection may take before a relay is tried in parallel.
 const RELAY_AFTER: Duration = Duration::from_millis(250);
@@ -42,7 +39,7 @@ pub(super) enum ConnectError {
     #[error("timed out after {} ms", .0.as_millis())]
     TimedOut(Duration),
     /// The server refused the connection.
-    #[error("refused: {0}")]
+    #[error("refused: {}", .0.with_advice())]
     Refused(Refused),
     /// One side rejected the other's certificate, or only one side uses TLS.
     #[error("{TLS_FAILURE}{0}")]
@@ -53,9 +50,6 @@ pub(super) enum ConnectError {
     /// The connection is not safe for the password.
     #[error("{PLAINTEXT_PASSWORD}")]
     PlaintextPassword,
-    /// The server's version has no logins.
-    #[error("does not support logins; upgrade the server, or connect without a user")]
-    LoginUnsupported,
     /// The server is not the expected one.
     #[error("{0}")]
     Wrong(String),
@@ -83,8 +77,7 @@ impl ConnectError {
     pub(super) fn is_permanent(&self) -> bool {
         match self {
             ConnectError::Io(_) | ConnectError::TimedOut(_) => false,
-            ConnectError::Login(_) | ConnectError::LoginUnsupported => true,
-            ConnectError::PlaintextPassword => true,
+            ConnectError::Login(_) | ConnectError::PlaintextPassword => true,
             ConnectError::Tls(_) | ConnectError::Wrong(_) | ConnectError::OtherCluster => true,
             ConnectError::Refused(refused) => matches!(
                 refused.reason,
@@ -154,19 +147,13 @@ impl Handshaken {
 
     /// Logs in. While auth is disabled, a server accepts any login and ignores it.
     async fn log_in(&mut self, account: &Account, limit: Duration) -> Result<(), ConnectError> {
-        if self.welcome.version < LOGIN_VERSION {
-            return Err(ConnectError::LoginUnsupported);
-        }
         let frame = self.exchange(&account.login(limit), ANSWER_BYTES_MAX).await?;
         let failure = match frame.kind {
             Kind::AUTH_RESPONSE => AuthResponse::decode_body(&frame.body).map(|_| None),
             Kind::AUTH_FAILURE => {
                 AuthFailure::decode_body(&frame.body).map(|it| Some(ConnectError::Login(it.error)))
             }
-            _ => ErrorReply::decode_body(&frame.body).map(|error| match error.code {
-                ErrorCode::UnknownKind => Some(ConnectError::LoginUnsupported),
-                _ => Some(ConnectError::Io(format!("cannot log in: {error}"))),
-            }),
+            _ => ErrorReply::decode_body(&frame.body).map(|error| Some(ConnectError::Io(format!("cannot log in: {error}")))),
         };
         failure.map_err(|error| not_ours(&error))?.map_or(Ok(()), Err)
     }

@@ -12,41 +12,33 @@ use crate::store::auth::AuthError;
 use crate::wire::details::{DetailReport, Details};
 use crate::wire::frame::{self, FRAME_BYTES_MAX, Frame, Kind, Message};
 use crate::wire::request::Get;
-use crate::wire::{Consistency, ErrorCode, PROTOCOL_VERSION_DETAILS, Request, Response, Route};
+use crate::wire::{Consistency, Request, Response, Route};
 
 /// The key that is read to confirm a leader. It need not exist.
 const PROBE_KEY: &[u8] = b"\0health";
 
 impl Transport {
-    /// `None` if the server's release has no such report.
-    pub(crate) async fn details(
-        &self,
-        server: &Endpoint,
-    ) -> Result<Option<DetailReport>, ServerCondition> {
-        let request = |timeout_ms| Details { timeout_ms };
-        let Some(frame) = self.inspect(server, PROTOCOL_VERSION_DETAILS, request).await? else {
-            return Ok(None);
-        };
+    /// The version, disk and settings of a server.
+    pub(crate) async fn details(&self, server: &Endpoint) -> Result<DetailReport, ServerCondition> {
+        let frame = self.inspect(server, |timeout_ms| Details { timeout_ms }).await?;
         let malformed =
             |error| ServerCondition::Unanswered(format!("sent a malformed response: {error}"));
         if frame.kind == Kind::DETAIL_REPORT {
-            return DetailReport::decode_body(&frame.body).map(Some).map_err(malformed);
+            return DetailReport::decode_body(&frame.body).map_err(malformed);
         }
         match super::login::decode_response(&frame).map_err(malformed)? {
-            Response::Error(error) if error.code == ErrorCode::UnknownKind => Ok(None),
             Response::Error(error) => Err(ServerCondition::Refused(error.text)),
             other => Err(diagnose::unexpected(other)),
         }
     }
 
-    /// Sends a request that [`Request`] has no variant for, unless the server's protocol is older
-    /// than `version`. `request` receives the timeout in milliseconds.
+    /// Sends a request that [`Request`] has no variant for. `request` receives the timeout in
+    /// milliseconds.
     pub(super) async fn inspect<M: Message>(
         &self,
         server: &Endpoint,
-        version: u16,
         request: impl FnOnce(u32) -> M,
-    ) -> Result<Option<Frame>, ServerCondition> {
+    ) -> Result<Frame, ServerCondition> {
         let (index, patience) = (self.inner.find(server)?, self.status_timeout());
         let request = request(u32::try_from(patience.as_millis()).unwrap_or(u32::MAX));
         let lost = || ServerCondition::Failed("connection lost".to_owned());
@@ -54,19 +46,15 @@ impl Transport {
             let (pool, choice) = (&self.inner.pool, ServerChoice::Only(index));
             let pooled = pool.reach(choice, None, RetryLimit::OneAttempt).await;
             let connection = pooled.map_err(|_| lost())?.connection;
-            if connection.welcome.version < version {
-                return Ok(None);
-            }
             let encode = |out: &mut _, id| frame::encode(out, id, &request, FRAME_BYTES_MAX);
             let pending = connection.send(encode).map_err(|_| lost())?;
-            pending.await.map(Some).map_err(|_| lost())
+            pending.await.map_err(|_| lost())
         };
         let response = tokio::time::timeout(patience, exchange).await;
         response.unwrap_or(Err(ServerCondition::silent_for(patience)))
     }
 
-    /// Succeeds if a quorum confirms, after this call began, that this server leads. It uses a
-    /// linearizable read, which servers of every release support.
+    /// Succeeds if a quorum confirms, after this call began, that this server leads.
     pub(crate) async fn confirm_leader(&self, server: &Endpoint) -> Result<(), ServerCondition> {
         let request = Request::Get(Get {
             timeout_ms: 0,

@@ -212,8 +212,7 @@ async fn ask_until_answered(
                     error @ (ConnectError::Refused(_)
                     | ConnectError::Tls(_)
                     | ConnectError::Login(_)
-                    | ConnectError::PlaintextPassword
-                    | ConnectError::LoginUnsupported),
+                    | ConnectError::PlaintextPassword),
                 ) => ServerCondition::Refused(error.to_string()),
                 Some(error) => ServerCondition::Failed(error.to_string()),
                 None => lost,

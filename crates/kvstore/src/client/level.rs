@@ -5,9 +5,7 @@ use super::call::{Call, CallKind, WriteBody};
 use super::error::ClientError;
 use super::server_pool::PooledConnection;
 use crate::store::FeatureLevel;
-use crate::wire::handshake::level_of_version;
 use crate::wire::response::ErrorReply;
-use crate::wire::{PROTOCOL_VERSION_READ_TXN, Request};
 
 impl Call<'_> {
     /// Whether this server's program understands the call.
@@ -18,14 +16,7 @@ impl Call<'_> {
     fn level(&self) -> FeatureLevel {
         match self.kind {
             CallKind::Write(WriteBody::Action(action), _) => action.level(),
-            CallKind::Auth(_) => FeatureLevel::ETCD,
-            CallKind::Export(_) | CallKind::Feed(_) | CallKind::Usage(..) => FeatureLevel::LARGE,
-            CallKind::Activity | CallKind::Quota(_) => FeatureLevel::PURGE,
-            CallKind::ReadTxn(_) => level_of_version(PROTOCOL_VERSION_READ_TXN),
-            CallKind::Read(Request::Lease(_)) => FeatureLevel::LEASES,
-            CallKind::Read(Request::Query(_) | Request::ScanAt(_) | Request::Watch(_)) => {
-                FeatureLevel::HISTORY
-            }
+            // Every supported protocol version has all other requests.
             _ => FeatureLevel::BASE,
         }
     }
@@ -38,8 +29,7 @@ impl Call<'_> {
         let ErrorReply { code, text, .. } = ErrorReply::level_too_low(self.level(), &cause);
         let mut attempts = self.attempts();
         attempts.outdated_met += 1;
-        // The caller of a transaction falls back to the log, which is quicker than a search.
-        if attempts.outdated_met > pooled.others || matches!(self.kind, CallKind::ReadTxn(_)) {
+        if attempts.outdated_met > pooled.others {
             let refused = ClientError::Refused { code, text, server, leader: None };
             return Retry::Stop(CallResult::Failed(refused));
         }

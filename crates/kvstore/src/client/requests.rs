@@ -18,7 +18,7 @@ use crate::wire::query::{Query, QuerySubject, StoreAnswer, Watch};
 use crate::wire::quota::QuotaReport;
 use crate::wire::request::Get;
 use crate::wire::response::{Found, Value};
-use crate::wire::{Consistency, ErrorCode, Request, Response};
+use crate::wire::{Consistency, Request, Response};
 use bytes::Bytes;
 use std::sync::Arc;
 use std::time::Duration;
@@ -62,21 +62,16 @@ impl Transport {
         Call::new(&self.inner, kind, self.inner.timeout(options.timeout)?).run().await
     }
 
-    /// Runs a transaction. One that only reads bypasses the log, unless the server is too old for
-    /// that, or the transaction has a request ID and a retry must return the first results.
+    /// Runs a transaction. One that only reads bypasses the log, unless it has a request ID, whose
+    /// retry must return the first results.
     pub(crate) async fn txn(
         &self,
         txn: &Transaction,
-        mut options: WriteOptions,
+        options: WriteOptions,
     ) -> Result<Response, ClientError> {
         if options.request.is_none() && txn.is_read_only() {
             let timeout = self.inner.timeout(options.timeout)?;
-            let call = Call::new(&self.inner, CallKind::ReadTxn(txn), timeout);
-            match call.run().await {
-                Err(ClientError::Refused { code: ErrorCode::UnknownKind, .. }) => {}
-                result => return result,
-            }
-            options.timeout = Some(Duration::from_millis(call.remaining_ms().into()));
+            return Call::new(&self.inner, CallKind::ReadTxn(txn), timeout).run().await;
         }
         self.act(&Action::Txn(txn.clone()), options).await
     }

@@ -87,14 +87,10 @@ impl ClusterStatus {
             return Vec::new();
         }
         let voters = self.reports().filter(|report| ids.contains(&&report.node));
-        let said = voters.flat_map(|report| {
-            // With this, servers of earlier versions report that their configuration file is old,
-            // which does not keep them from electing a leader.
-            let warnings = report.warnings.iter();
-            let warnings = warnings.filter(|text| !text.starts_with("the configuration lists "));
-            warnings.map(|text| format!("{}: {text}", report.node))
+        let reasons = voters.flat_map(|report| {
+            report.warnings.iter().map(|text| format!("{}: {text}", report.node))
         });
-        said.collect()
+        reasons.collect()
     }
 
     /// Returns the reports of the servers that responded.

@@ -13,7 +13,6 @@ use crate::wire::handshake::{
     Hello, PeerHello, Refused, RefusedReason, Role, VersionRange, Welcome, level_of_version,
 };
 use crate::wire::peer::Recipient;
-use crate::wire::{PROTOCOL_VERSION_FORWARDING, PROTOCOL_VERSION_LARGE};
 
 /// The other side of a connection, as its handshake named it.
 #[derive(Debug)]
@@ -24,13 +23,10 @@ pub struct PeerSession {
     pub epoch: DirEpoch,
     /// The cluster that it says it belongs to.
     pub cluster: Option<[u8; 16]>,
-    /// The highest feature level that it can apply. Only a welcome says it; of a peer that has
-    /// connected it is what its protocol version allows, and the dial that verifies it tells.
+    /// The highest feature level that it can apply, which follows from its protocol version.
     pub level: FeatureLevel,
     /// Its welcome has named this level although it can apply a higher one.
     pub(super) hold: Option<FeatureLevel>,
-    /// Its welcome has named a protocol version with forwarding.
-    accepts_forwarding: bool,
     /// A dial of this server has reached the same start of it.
     pub(super) is_verified: Cell<bool>,
     /// It is durable here that this start has been a member.
@@ -45,26 +41,18 @@ impl PeerSession {
     pub fn new(member: Member, epoch: DirEpoch, cluster: Option<[u8; 16]>) -> Self {
         let (is_verified, is_recorded_as_member) = (Cell::new(false), Cell::new(false));
         let failed_address = RefCell::default();
-        // `check_level` replaces this. A level above 3 must always come from a handshake.
-        let level = FeatureLevel::ETCD;
+        // `check_level` replaces this with the level from the handshake.
+        let level = level_of_version(VersionRange::OURS.min);
         Self {
             member,
             epoch,
             cluster,
             level,
             hold: None,
-            accepts_forwarding: false,
             is_verified,
             is_recorded_as_member,
             failed_address,
         }
-    }
-
-    /// Whether forwarded requests and their responses may be sent to a peer that was dialled.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn accepts_forwarding(&self) -> bool {
-        self.accepts_forwarding
     }
 
     /// Whether its verification has failed at this address.
@@ -176,14 +164,7 @@ pub fn read_hello(frame: &Frame) -> Result<(u16, Role), Refused> {
     }
     let theirs = Hello::peek_versions(&frame.body)
         .map_err(|error| Refused::new(RefusedReason::WrongMagic, error.to_string()))?;
-    let version = VersionRange::OURS.common(theirs).ok_or_else(|| {
-        let ours = VersionRange::OURS;
-        let text = format!(
-            "incompatible protocol versions: this server supports {ours}, the other side supports \
-             {theirs}"
-        );
-        Refused::new(RefusedReason::Version, text)
-    })?;
+    let version = VersionRange::OURS.common(theirs).ok_or_else(|| Refused::for_versions(theirs))?;
     let hello = Hello::decode_body(&frame.body)
         .map_err(|error| Refused::new(RefusedReason::Malformed, error.to_string()))?;
     Ok((version, hello.role))
@@ -269,16 +250,13 @@ impl LocalServer<'_> {
         let member = Member { id, incarnation: Incarnation(welcome.incarnation) };
         // The commands of a level cannot be sent with a protocol version that predates it.
         let supported = level_of_version(welcome.version);
-        // From version 6 on, only a hold makes a server name a lower level. Such a server is
-        // admitted even if the cluster is above that level, which it may not know yet.
-        let is_held = welcome.version >= PROTOCOL_VERSION_LARGE && welcome.level < supported;
-        let level = if is_held { supported } else { welcome.level.min(supported) };
+        // Only a hold makes a server name a lower level. Such a server is admitted even if the
+        // cluster is above that level, which it may not know yet.
         let session = PeerSession {
-            hold: is_held.then_some(welcome.level),
-            accepts_forwarding: welcome.version >= PROTOCOL_VERSION_FORWARDING,
+            hold: Some(welcome.level).filter(|level| *level < supported),
             ..PeerSession::new(member, welcome.epoch.into(), welcome.cluster_id)
         };
-        self.check_level(session, level).map_err(|error| error.to_string())
+        self.check_level(session, supported).map_err(|error| error.to_string())
     }
 
     /// Notes in a session which level its peer can apply.

@@ -46,8 +46,6 @@ pub struct KnownPeers {
     reached: BTreeMap<Member, ReachedPeer>,
     /// The feature level at which this server holds the cluster.
     own_hold: Option<FeatureLevel>,
-    /// The highest feature level in the log with which this server has started.
-    logged_level: FeatureLevel,
     /// Where peers listen that the log does not list, or lists at an outdated address.
     learned_addresses: BTreeMap<Member, String>,
     /// An address was learned since [`take_new_addresses`](Self::take_new_addresses) was called.
@@ -162,20 +160,13 @@ impl KnownPeers {
         KnownPeers { own_hold: hold, ..KnownPeers::default() }
     }
 
-    /// The log has an entry that raises the level, which this server may not have applied yet.
-    pub(crate) fn set_logged_level(&mut self, level: FeatureLevel) {
-        self.logged_level = level;
-    }
-
     /// The welcome for another server. Clients get [`LocalServer::welcome`], because they avoid a
     /// server that names a low level.
     #[doc(hidden)]
     #[must_use]
     pub fn welcome_to_peer(&self, local: &LocalServer<'_>, version: u16) -> Welcome {
         let welcome = local.welcome(version);
-        // Earlier releases refuse a peer that names less than the level of their cluster.
-        let reached = local.level.max(self.logged_level);
-        let held = self.own_hold.map_or(welcome.level, |hold| hold.max(reached));
+        let held = self.own_hold.unwrap_or(welcome.level);
         Welcome { level: welcome.level.min(held), ..welcome }
     }
 

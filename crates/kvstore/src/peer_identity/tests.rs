@@ -260,18 +260,18 @@ fn a_replaced_incarnation_does_not_hide_its_successor_from_a_joiner() {
 }
 
 #[test]
-fn a_peer_with_protocol_version_5_never_has_a_level_above_3() {
+fn a_peer_with_protocol_version_7_never_has_a_level_above_5() {
     let s2 = member(2, 1);
     let node = node(&[member(1, 1), s2]);
     let (local, mut s1) = (local(Some(&node)), S1::new());
-    let welcome = LocalServer { me: s2, ..local }.welcome(5);
-    assert_eq!([welcome.level, session(s2).level], [FeatureLevel(3); 2]);
-    for level in [3, 4].map(FeatureLevel) {
+    let welcome = LocalServer { me: s2, ..local }.welcome(7);
+    assert_eq!([welcome.level, session(s2).level], [FeatureLevel(5); 2]);
+    for level in [5, 6].map(FeatureLevel) {
         let welcome = Welcome { level, ..welcome.clone() };
         s1.dial(&local, &local.check_welcome(Some(s2.id), "s2:1", &welcome).unwrap());
         let below = |level| s1.known_peers.members_below(&node, FeatureLevel(level));
-        assert_eq!(below(3).count(), 0);
-        assert_eq!(below(4).collect::<Vec<_>>(), [(s2, Some(FeatureLevel(3)))]);
+        assert_eq!(below(5).count(), 0);
+        assert_eq!(below(6).collect::<Vec<_>>(), [(s2, Some(FeatureLevel(5)))]);
     }
 }
 
@@ -280,13 +280,11 @@ fn a_hold_is_announced_to_peers_and_never_excludes_its_server() {
     let s2 = member(2, 1);
     let node = node(&[member(1, 1), s2]);
     let (local, mut s1) = (local(Some(&node)), S1::new());
-    let welcome_at = |level| {
-        let holder = LocalServer { me: s2, level: FeatureLevel(level), ..local };
-        KnownPeers::with_hold(Some(FeatureLevel(3))).welcome_to_peer(&holder, 6)
-    };
-    assert_eq!([0, 3, 4].map(|level| welcome_at(level).level.0), [3, 3, 4]);
+    let holder = LocalServer { me: s2, ..local };
+    let welcome = KnownPeers::with_hold(Some(FeatureLevel(3))).welcome_to_peer(&holder, 7);
+    assert_eq!(welcome.level, FeatureLevel(3));
     let raised = LocalServer { level: FeatureLevel(4), ..local };
-    s1.dial(&local, &raised.check_welcome(Some(s2.id), "s2:1", &welcome_at(0)).unwrap());
+    s1.dial(&local, &raised.check_welcome(Some(s2.id), "s2:1", &welcome).unwrap());
     let holders = |level| Vec::from_iter(s1.known_peers.holders_below(&node, FeatureLevel(level)));
     assert_eq!([holders(3), holders(4)], [vec![], vec![s2]]);
     assert_eq!(s1.known_peers.members_below(&node, FeatureLevel(4)).count(), 0);

@@ -8,7 +8,7 @@ use crate::server::events::members::Members;
 use crate::server::local::LocalMember;
 use crate::service::{ErrorKind, Machine, ServiceError};
 use crate::store::auth::{AuthError, Caller, Need};
-use crate::store::{FeatureLevel, LogCommand, Mutation, command};
+use crate::store::{LogCommand, command};
 use crate::wire::response::{self, LogEntries, LogEntry};
 
 /// Entries in one answer to a request for the log, in bytes.
@@ -89,27 +89,6 @@ fn denial_mark(machine: &Machine, index: Index, command: &Bytes) -> &'static str
         None if LogCommand::with_entry(command, is_forbidden) == Ok(true) => "   [probably denied]",
         _ => "",
     }
-}
-
-/// The highest feature level that an entry of the log raises the cluster to. It reads the whole
-/// log, or the part before a damaged entry.
-pub(super) fn logged_level(local: &mut LocalMember) -> FeatureLevel {
-    let (mut level, mut from) = (FeatureLevel::BASE, Index(0));
-    while let Some(running) = local.running_mut()
-        && let Ok(entries) =
-            running.driver_mut().replica_mut().log_entries(from, u32::MAX, LOG_BYTES_MAX)
-        && let Some(last) = entries.last()
-    {
-        from = last.index.next();
-        for entry in entries.iter().filter(|entry| entry.kind == EntryKind::Command) {
-            let raised = LogCommand::with_entry(&entry.payload.bytes, |it| match it.mutation {
-                Mutation::RaiseLevel(level) => level,
-                _ => FeatureLevel::BASE,
-            });
-            level = level.max(raised.unwrap_or_default());
-        }
-    }
-    level
 }
 
 fn describe_configuration(payload: &Bytes) -> String {

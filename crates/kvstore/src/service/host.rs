@@ -24,8 +24,6 @@ use crate::wire::response::LeaderHint;
 pub enum SendError {
     /// There is no connection, or its queue is full. A later attempt may succeed.
     NotNow,
-    /// The peer's protocol version has no forwarding.
-    Unsupported,
 }
 
 /// The server around a [`Service`](super::Service).

@@ -124,8 +124,6 @@ pub enum MemberState {
     Up,
     /// It is not connected, or does not respond.
     Unreachable,
-    /// It is connected, but its protocol version has no reports.
-    Unsupported,
 }
 
 /// What a server knows of its cluster.

@@ -170,14 +170,6 @@ impl Sessions {
         }
     }
 
-    /// Removes all owners, which earlier releases do not know.
-    pub(super) fn drop_owners(&mut self) {
-        let owned = self.by_id.iter().filter(|(_, session)| session.owner.is_some());
-        for id in owned.map(|(id, _)| *id).collect::<Vec<_>>() {
-            self.by_id.get_mut(&id).into_iter().for_each(|it| Arc::make_mut(it).owner = None);
-        }
-    }
-
     /// A session that is not in the table is new, or was forgotten.
     fn check_new(&self, id: &SessionId) -> Result<(), Refusal> {
         match self.evicted_start_max.filter(|evicted_start_max| id.start <= *evicted_start_max) {
@@ -209,18 +201,6 @@ impl Sessions {
         let Some(session) = self.by_id.remove(&id) else { return };
         self.bytes -= SESSION_BYTES + session.replies.len() * REPLY_BYTES;
         self.evicted_start_max = self.evicted_start_max.max(Some(id.start));
-    }
-
-    /// Forgets the sessions that keep a reply which the first release does not know.
-    pub(super) fn evict_with_actions(&mut self) {
-        for (used, id) in self.by_use.clone() {
-            let replies = self.by_id.get(&id).map(|session| session.replies.in_order());
-            let is_newer = |it: &CachedReply| Applied::without_auth(it.reply).reply().is_none();
-            if replies.iter().flatten().any(is_newer) {
-                self.by_use.remove(&used);
-                self.evict(id);
-            }
-        }
     }
 
     pub(super) fn evicted_start_max(&self) -> Option<u64> {

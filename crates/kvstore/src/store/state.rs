@@ -232,29 +232,15 @@ impl Store {
     /// What a backup holds, for a program that has this level. It has no history: a restored
     /// cluster could not use it, and it would keep what was deleted.
     pub(crate) fn into_backup(mut self, level: FeatureLevel) -> Store {
-        if level < self.level {
-            self.level = level;
-            self.sessions.evict_with_actions();
-        }
-        if self.level < FeatureLevel::PURGE {
-            self.keyspace.quotas = Quotas::default();
-        }
-        if self.level < FeatureLevel::ETCD {
-            self.auth = Arc::default();
-            self.sessions.drop_owners();
-        }
+        // The oldest client has level 5. Only tokens, which a backup omits, need level 6.
+        self.level = self.level.min(level);
         Arc::make_mut(&mut self.auth).drop_tokens();
         self.members = MemberTable::default();
         self.uploads = Uploads::default();
         self.alarms = Alarms::default();
         self.keyspace.leases_mut().drop_checkpoints();
-        if self.level < FeatureLevel::LEASES {
-            self.keyspace.remove_all_leases();
-        }
         if self.level >= FeatureLevel::HISTORY {
             self.keyspace.begin_history(HistoryStart::after(self.revision()));
-        } else {
-            self.keyspace.end_history();
         }
         self
     }

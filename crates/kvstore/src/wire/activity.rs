@@ -1,4 +1,4 @@
-//! The request for what the clients of a cluster do, and its response, from protocol version 7.
+//! The request for what the clients of a cluster do, and its response.
 //!
 //! Names, addresses and prefixes are text for display, in which control characters are escaped. An
 //! empty text means that there is none, and [`OTHERS`] stands for what did not fit in a table.

@@ -1,4 +1,4 @@
-//! Logging in, and managing users and roles. These messages need protocol version 5.
+//! Logging in, and managing users and roles.
 
 use std::fmt;
 
@@ -114,8 +114,7 @@ pub enum AuthResponse {
     PasswordIgnored,
 }
 
-/// The response to any request that has failed with an [`AuthError`]. Clients of earlier protocol
-/// versions get an error with the code `Invalid` instead.
+/// The response to any request that has failed with an [`AuthError`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AuthFailure {
     /// What went wrong.

@@ -1,5 +1,5 @@
 //! What a server reports in addition to its [`StatusReport`](super::response::StatusReport), whose
-//! encoding is released and cannot grow. These messages need protocol version 5.
+//! encoding is released and cannot grow.
 
 use std::borrow::Cow;
 

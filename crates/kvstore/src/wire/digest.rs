@@ -1,4 +1,4 @@
-//! The frames in which members compare the digests of their states. They need protocol version 6.
+//! The frames in which members compare the digests of their states.
 
 use bytes::BytesMut;
 use serde::{Deserialize, Serialize};

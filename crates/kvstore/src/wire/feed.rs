@@ -1,4 +1,4 @@
-//! The feed of committed log entries, which a continuous backup reads. It needs protocol version 6.
+//! The feed of committed log entries, which a continuous backup reads.
 //! Archives contain [`Changes`] in this encoding.
 
 use bytes::{Bytes, BytesMut};

@@ -26,8 +26,7 @@ pub const HANDSHAKE_FRAME_BYTES_MAX: u32 = 256;
 /// 2 MiB, with room for what stands around it.
 pub const FRAME_BYTES_MAX: u32 = 2 * 1024 * 1024 + 4096;
 /// The longest frame of a response that contains keys and values. It has room for a page that
-/// ends with the largest key and value. Clients before protocol version 6 accept only
-/// [`FRAME_BYTES_MAX`], which is enough for the data that their release could store.
+/// ends with the largest key and value.
 pub const RESPONSE_FRAME_BYTES_MAX: u32 = 40 << 20;
 
 /// The size of the pieces of memory that sockets are read into.

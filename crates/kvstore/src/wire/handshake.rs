@@ -5,10 +5,6 @@
 //! two builds that share no version can still tell each other so.
 
 use super::frame::{Kind, Message};
-use super::{
-    PROTOCOL_VERSION_FENCES, PROTOCOL_VERSION_FORWARDING, PROTOCOL_VERSION_LARGE,
-    PROTOCOL_VERSION_LEVELS, PROTOCOL_VERSION_PURGE,
-};
 use crate::store::FeatureLevel;
 use crate::store::codec::{self, DecodeError};
 use bytes::{Buf, BufMut, Bytes, BytesMut};
@@ -159,7 +155,7 @@ pub struct Welcome {
     pub commit: u64,
     /// How it counts time.
     pub timing: Timing,
-    /// The highest level that its program can apply. Version 3 does not say, and means the base.
+    /// The highest level that its program can apply.
     pub level: FeatureLevel,
 }
 
@@ -169,13 +165,9 @@ pub fn level_of_version(version: u16) -> FeatureLevel {
     // version therefore keeps its level, and a higher level needs a new version. No arm may use
     // `PROTOCOL_VERSION_MAX` or `FeatureLevel::SUPPORTED`, whose values change with later releases.
     match version {
-        ..PROTOCOL_VERSION_LEVELS => FeatureLevel::BASE,
-        PROTOCOL_VERSION_LEVELS => FeatureLevel::LEASES,
-        PROTOCOL_VERSION_FORWARDING => FeatureLevel::ETCD,
-        PROTOCOL_VERSION_LARGE => FeatureLevel::LARGE,
-        PROTOCOL_VERSION_PURGE => FeatureLevel::PURGE,
+        ..=7 => FeatureLevel::PURGE,
         // A version that this build does not know has at least the level of the previous one.
-        PROTOCOL_VERSION_FENCES.. => FeatureLevel::FENCES,
+        8.. => FeatureLevel::FENCES,
     }
 }
 
@@ -263,6 +255,31 @@ impl Refused {
         text.truncate(end);
         Refused { reason, text }
     }
+
+    /// The refusal of a program that shares no version with this one.
+    pub fn for_versions(theirs: VersionRange) -> Refused {
+        let ours = VersionRange::OURS;
+        let advice = match theirs.max < ours.min {
+            true => {
+                "replace an old client with kvctl 0.1.2 or later; upgrade an old cluster to 0.1.2 \
+                 first, or while stopped"
+            }
+            false => "upgrade this server",
+        };
+        let text = format!(
+            "incompatible protocol versions: this server supports {ours}, the other side supports \
+             {theirs}; {advice}"
+        );
+        Refused::new(RefusedReason::Version, text)
+    }
+
+    /// The text for the refused side. An older server does not know how to upgrade it.
+    pub(crate) fn with_advice(&self) -> String {
+        match self.reason {
+            RefusedReason::Version => format!("{self}; see `kvctl help upgrade`"),
+            _ => self.text.clone(),
+        }
+    }
 }
 
 impl Message for Hello {
@@ -314,10 +331,7 @@ impl Message for Welcome {
             commit: self.commit,
             timing: self.timing,
         };
-        codec::append(out, &body);
-        if self.version >= PROTOCOL_VERSION_LEVELS {
-            codec::append(out, &self.level);
-        }
+        codec::append(out, &(body, self.level));
     }
 
     fn decode_body(body: &Bytes) -> Result<Welcome, DecodeError> {
@@ -325,10 +339,7 @@ impl Message for Welcome {
         take_magic(&mut rest)?;
         let version =
             rest.try_get_u16_le().map_err(|error| DecodeError::malformed("Welcome", error))?;
-        let (body, level): (WelcomeBody, _) = match version >= PROTOCOL_VERSION_LEVELS {
-            true => codec::exact("Welcome", rest)?,
-            false => (codec::exact("Welcome", rest)?, FeatureLevel::BASE),
-        };
+        let (body, level): (WelcomeBody, _) = codec::exact("Welcome", rest)?;
         check_cluster_name("Welcome", &body.cluster)?;
         check_node_id("Welcome", &body.node)?;
         Ok(Welcome {

@@ -67,31 +67,7 @@ pub use response::{ErrorCode, LeaderHint, RequestOutcome, Response};
 #[doc(hidden)]
 pub use crate::compat::wire::save;
 
-/// The first version of the protocol that this build speaks.
-pub const PROTOCOL_VERSION_MIN: u16 = 3;
+/// The oldest version of the protocol that this build speaks: that of release 0.1.2.
+pub const PROTOCOL_VERSION_MIN: u16 = 7;
 /// The latest version of the protocol that this build speaks.
 pub const PROTOCOL_VERSION_MAX: u16 = 8;
-/// The first version that has feature levels, and the messages of [`query`].
-pub const PROTOCOL_VERSION_LEVELS: u16 = 4;
-/// The first version in which servers forward requests to the leader.
-pub const PROTOCOL_VERSION_FORWARDING: u16 = 5;
-/// The first version in which a server reports its certificates.
-#[doc(hidden)]
-pub const PROTOCOL_VERSION_TLS: u16 = 5;
-/// The first version in which a server reports its version, disk and settings.
-#[doc(hidden)]
-pub const PROTOCOL_VERSION_DETAILS: u16 = 5;
-/// The first version in which a transaction that only reads needs no log entry.
-pub const PROTOCOL_VERSION_READ_TXN: u16 = 5;
-/// The first version that has logins, users and roles.
-pub const PROTOCOL_VERSION_AUTH: u16 = 5;
-/// The first version that has long keys and large responses.
-pub const PROTOCOL_VERSION_LARGE: u16 = 6;
-/// The first version that has feature level 5.
-pub const PROTOCOL_VERSION_PURGE: u16 = 7;
-/// The first version that has feature level 6.
-pub const PROTOCOL_VERSION_FENCES: u16 = 8;
-
-/// The first version in which a server reports what its clients do.
-#[doc(hidden)]
-pub const PROTOCOL_VERSION_ACTIVITY: u16 = 7;

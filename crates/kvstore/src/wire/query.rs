@@ -1,4 +1,4 @@
-//! The reads of protocol version 4, and the answers that version 3 does not have.
+//! The reads of the history, and the responses to them, to transactions and to lease requests.
 
 use super::frame::{Kind, Message, postcard_message};
 use super::lease::{LeasePage, LeaseRequest};
@@ -115,7 +115,7 @@ pub struct FeatureReport {
     pub history_bytes: u64,
 }
 
-/// An answer that needs protocol version 4.
+/// A response about the history, a transaction or a lease.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum StoreAnswer {
     /// Nothing was read or changed.

@@ -1,4 +1,4 @@
-//! The request for a transaction that only reads. It needs protocol version 5.
+//! The request for a transaction that only reads.
 
 use bytes::{Bytes, BytesMut};
 use serde::{Deserialize, Serialize};

@@ -1,5 +1,4 @@
-//! The frames in which a member fetches another member's copy of a damaged value. They need
-//! protocol version 6.
+//! The frames in which a member fetches another member's copy of a damaged value.
 
 use bytes::{Bytes, BytesMut};
 use serde::{Deserialize, Serialize};

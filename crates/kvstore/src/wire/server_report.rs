@@ -1,5 +1,5 @@
 //! The frames in which members request and send reports on themselves, so that any server can show
-//! the whole cluster. They need protocol version 5.
+//! the whole cluster.
 
 use std::sync::Arc;
 
@@ -34,7 +34,7 @@ pub enum ReportMessage {
     Request,
     /// The sender's report.
     Report(Arc<ServerReport>),
-    /// Requests what the receiver's clients do. It needs protocol version 7.
+    /// Requests what the receiver's clients do.
     ActivityRequest,
     /// What the sender's clients do.
     Activity(Arc<Activity>),

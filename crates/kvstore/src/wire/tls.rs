@@ -1,4 +1,4 @@
-//! What a server reports of its certificates. These messages need protocol version 5.
+//! What a server reports of its certificates.
 
 use bytes::{Bytes, BytesMut};
 use serde::{Deserialize, Serialize};

@@ -1,4 +1,4 @@
-//! The request for what fills the store, and its response. They need protocol version 6.
+//! The request for what fills the store, and its response.
 
 use bytes::{Bytes, BytesMut};
 use serde::{Deserialize, Serialize};

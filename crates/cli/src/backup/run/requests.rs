@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 use kvstore::config::Age;
 
 use super::source::Source;
-use super::{IDLE_SEGMENT_EVERY, TICK, local_ms};
+use super::TICK;
 use crate::args::BackupRunArgs;
 use crate::backup::archive::Archive;
 use crate::backup::catalog::Catalog;
@@ -35,10 +35,6 @@ const SILENCE_MAX: Duration = Duration::from_mins(2);
 
 /// A process that waits for another one reads the storage this often.
 const CHECK_INTERVAL: Duration = TICK.saturating_mul(5);
-
-/// A running backup of release 0.1.0 writes a segment within this time, unless its `--interval` is
-/// longer.
-const OLD_SEGMENT_GAP_MAX: Duration = IDLE_SEGMENT_EVERY.saturating_add(Duration::from_secs(15));
 
 /// Responds to requests until it is dropped.
 pub(super) struct Responder {
@@ -95,10 +91,7 @@ pub(super) fn defer_to_running(
     args: &BackupRunArgs,
 ) -> Result<Next, Failure> {
     let timeout = match catalog.head.1.settings.poll_ms.map(Duration::from_millis) {
-        // The regular backup restarts like this after its upgrade, and should not wait.
-        None if args.keep.is_some() && !args.new_base => return Ok(Next::Write),
-        None => return refuse_old_writer(archive, catalog, source, args),
-        Some(Duration::ZERO) => return Ok(Next::Write),
+        None | Some(Duration::ZERO) => return Ok(Next::Write),
         Some(_) if args.new_base => NEW_BASE_RESPONSE_TIME_MAX,
         Some(interval) => interval.min(POLL_INTERVAL_MAX) + RESPONSE_TIME_MAX,
     };
@@ -175,29 +168,6 @@ fn after_silence(source: &Source, args: &BackupRunArgs) -> Result<Next, Failure>
         true if args.new_base => Err(Failure::new(Exit::Interrupted, "no base was written")),
         true => Ok(Next::Exit),
     }
-}
-
-/// A backup of release 0.1.0 reads no requests. Only its next segment shows that it runs.
-fn refuse_old_writer(
-    archive: &Archive,
-    catalog: &Catalog,
-    source: &Source,
-    args: &BackupRunArgs,
-) -> Result<Next, Failure> {
-    let (id, head) = &catalog.head;
-    let age = Duration::from_millis(local_ms().saturating_sub(head.end.until_ms));
-    // The margin allows for the skew of the clocks.
-    if age > 4 * OLD_SEGMENT_GAP_MAX {
-        return Ok(Next::Write);
-    }
-    let timeout = Age(OLD_SEGMENT_GAP_MAX);
-    archive.console.note(&format!("waiting up to {timeout} for a running backup of kvctl 0.1.0"));
-    let last = catalog.segments.keys().next_back().unwrap_or(id);
-    if wait_for(source, OLD_SEGMENT_GAP_MAX, || archive.exists(last.next()))? {
-        return Err(in_use(archive, "it runs kvctl 0.1.0, which accepts no requests")
-            .hint("restart that backup with this version of kvctl"));
-    }
-    after_silence(source, args)
 }
 
 /// Returns false after the timeout or a signal.

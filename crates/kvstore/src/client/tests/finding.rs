@@ -214,7 +214,8 @@ async fn a_refused_handshake_ends_the_call_before_its_deadline() {
             written.unwrap_err().to_string(),
             format!(
                 "every reachable server rejected the connection\n  s1 {}  \
-                 refused: this server speaks versions 2..3, the client 1..1",
+                 refused: this server speaks versions 2..3, the client 1..1; see `kvctl help \
+                 upgrade`",
                 s1.address
             )
         ),

@@ -93,25 +93,6 @@ async fn a_lost_write_stays_unknown_if_the_next_login_fails() {
 }
 
 #[tokio::test]
-async fn a_server_of_an_earlier_protocol_gets_no_password() {
-    let s1 = Fake::start("s1").await;
-    let script = async {
-        loop {
-            let mut peer = s1.accept_silently().await;
-            peer.frame(HANDSHAKE_FRAME_BYTES_MAX).await;
-            let level = crate::store::FeatureLevel::LEASES;
-            peer.send(&crate::wire::Welcome { version: 4, level, ..s1.welcome() }, 0).await;
-            assert!(peer.frame(FRAME_BYTES_MAX).await.is_none());
-        }
-    };
-    let error = tokio::select! {
-        result = set_as_ana(&s1) => result.unwrap_err(),
-        never = script => never,
-    };
-    assert!(format!("{error:?}").contains("does not support logins"), "{error:?}");
-}
-
-#[tokio::test]
 async fn a_follower_is_not_flooded_while_the_leader_checks_the_password() {
     let (s1, s2) = (Fake::start("s1").await, Fake::start("s2").await);
     let mut writes = 0;

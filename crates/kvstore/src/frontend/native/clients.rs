@@ -79,7 +79,7 @@ impl Clients {
 
     #[cold]
     pub(super) fn fail(&self, client: &Rc<ClientConnection>, id: u64, error: &ServiceError) {
-        self.respond_with(client, |out| encode_error(out, (id, client.level), error));
+        self.respond_with(client, |out| encode_error(out, id, error));
     }
 
     /// Writes all queued responses.

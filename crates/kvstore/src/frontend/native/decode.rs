@@ -22,16 +22,11 @@ use crate::transport::command_buffer::CommandBuffer;
 use crate::wire::details::Details;
 use crate::wire::feed::FeedRequest;
 use crate::wire::frame::{Frame, Kind, Message};
-use crate::wire::handshake::level_of_version;
 use crate::wire::query::{PinnedRevision, QuerySubject, ScanAt, Watch};
 use crate::wire::read_txn::ReadTxn;
 use crate::wire::request::{Consistency, Request, Route, Scan, Selection, Write};
 use crate::wire::snapshot::{ExportFormat, ExportRequest, SnapshotRequest};
 use crate::wire::tls::Certificates;
-use crate::wire::{
-    DecodeError, PROTOCOL_VERSION_DETAILS, PROTOCOL_VERSION_LARGE, PROTOCOL_VERSION_READ_TXN,
-    PROTOCOL_VERSION_TLS,
-};
 
 /// A key up to this length is stored without an allocation.
 const INLINE_KEY_BYTES_MAX: usize = 52;
@@ -92,8 +87,13 @@ pub(super) fn decode(
             Write::split_body(&frame.body).map_err(|error| undecodable(&error))?;
         return write(timeout_ms, route, command);
     }
-    if let Some(decode) = later_decoder(frame.kind, client_level) {
-        return decode(frame);
+    match frame.kind {
+        Kind::READ_TXN => return read_txn(frame),
+        Kind::CERTIFICATES => return certificates(frame),
+        Kind::DETAILS => return details(frame),
+        Kind::EXPORT => return export(frame),
+        Kind::FEED => return feed(frame),
+        _ => {}
     }
     let request = Request::decode(frame).map_err(|error| undecodable(&error))?;
     let timeout_ms = request.timeout_ms();
@@ -107,15 +107,6 @@ pub(super) fn decode(
             (read(get.consistency, FeatureLevel::BASE), key_query(&get.key)?, get.route)
         }
         Request::Write(it) => return write(timeout_ms, it.route, &it.command),
-        Request::Query(_)
-        | Request::ScanAt(_)
-        | Request::Features(_)
-        | Request::Watch(_)
-        | Request::Lease(_)
-            if client_level < FeatureLevel::HISTORY =>
-        {
-            return Err(undecodable(&DecodeError::UnknownKind { kind: frame.kind.0 }));
-        }
         Request::Scan(scan) => scan_query(None, Box::new(scan), FeatureLevel::BASE),
         Request::ScanAt(ScanAt { at, scan }) => scan_query(Some(at), scan, FeatureLevel::HISTORY),
         Request::Query(query) => {
@@ -133,22 +124,6 @@ pub(super) fn decode(
         Request::Transfer(it) => admin(Admin::TransferLeadership(it.to), Route::Any),
     };
     Ok(Decoded { operation, query, route, timeout_ms })
-}
-
-type Decoder = fn(&Frame) -> Result<Decoded, ServiceError>;
-
-/// The decoder of a request that is not a [`Request`], if the client's protocol version has it.
-#[inline]
-fn later_decoder(kind: Kind, client_level: FeatureLevel) -> Option<Decoder> {
-    let (version, decoder): (_, Decoder) = match kind {
-        Kind::READ_TXN => (PROTOCOL_VERSION_READ_TXN, read_txn),
-        Kind::CERTIFICATES => (PROTOCOL_VERSION_TLS, certificates),
-        Kind::DETAILS => (PROTOCOL_VERSION_DETAILS, details),
-        Kind::EXPORT => (PROTOCOL_VERSION_LARGE, export),
-        Kind::FEED => (PROTOCOL_VERSION_LARGE, feed),
-        _ => return None,
-    };
-    (client_level >= level_of_version(version)).then_some(decoder)
 }
 
 fn certificates(frame: &Frame) -> Result<Decoded, ServiceError> {

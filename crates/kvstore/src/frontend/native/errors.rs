@@ -3,22 +3,20 @@
 use bytes::BytesMut;
 
 use crate::service::{Effect, ErrorKind, ServiceError};
-use crate::store::FeatureLevel;
 use crate::wire::auth::AuthFailure;
 use crate::wire::frame::{self, FRAME_BYTES_MAX, FrameError};
-use crate::wire::handshake::level_of_version;
 use crate::wire::response::{ErrorCode, ErrorReply, RequestOutcome};
-use crate::wire::{DecodeError, PROTOCOL_VERSION_AUTH};
+use crate::wire::DecodeError;
 
-/// Appends an error in the form that a client with this feature level understands.
+/// Appends an error.
 pub(super) fn encode_error(
     out: &mut BytesMut,
-    (id, level): (u64, FeatureLevel),
+    id: u64,
     error: &ServiceError,
 ) -> Result<(), FrameError> {
     let reply = error_reply(error);
     match error.kind {
-        ErrorKind::Auth(error) if level >= level_of_version(PROTOCOL_VERSION_AUTH) => {
+        ErrorKind::Auth(error) => {
             frame::encode(out, id, &AuthFailure { error, outcome: reply.outcome }, FRAME_BYTES_MAX)
         }
         _ => frame::encode(out, id, &reply, FRAME_BYTES_MAX),

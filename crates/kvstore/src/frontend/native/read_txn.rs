@@ -85,7 +85,7 @@ async fn respond_from_thread(
     };
     let encoded = client.socket.append(|out| match &result {
         Ok(answer) => frame::encode(out, request_id, answer, RESPONSE_FRAME_BYTES_MAX),
-        Err(error) => encode_error(out, (request_id, client.level), error),
+        Err(error) => encode_error(out, request_id, error),
     });
     match encoded {
         Ok(()) => client.socket.flush(),

@@ -19,7 +19,7 @@ use crate::frontend::queue::ServiceResult;
 use crate::service::{Effect, ErrorKind, Report, Response, ResponseBody, ServiceError, TxnResults};
 use crate::store::txn::{ResultsPosition, TXN_LIST_MAX};
 use crate::store::{
-    Applied, EntryRef, FeatureLevel, PageBudget, Revision, Unloaded, View, WriteResult,
+    Applied, EntryRef, PageBudget, Revision, Unloaded, View, WriteResult,
 };
 use crate::wire::admin::{Changed, Transferred};
 use crate::wire::query::{QuerySubject, StoreAnswer};
@@ -321,7 +321,6 @@ impl Clients {
         }
         if let Some(entry) = found
             && entry.lease.is_some()
-            && client.level >= FeatureLevel::LEASES
         {
             return self.respond(client, id, &StoreAnswer::LeasedKey(revision, entry.into()));
         }

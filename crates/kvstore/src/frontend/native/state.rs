@@ -17,13 +17,11 @@ use crate::frontend::limits::{MemoryBudget, Permits, Reservation};
 use crate::frontend::queue::{Recipient, ReplyTo, Submission};
 use crate::frontend::watch::hub::WatchHub;
 use crate::service::{Admin, Operation, Request, Routing, ServiceError, TIMEOUT_MAX};
-use crate::store::{FeatureLevel, PageBudget};
+use crate::store::{PageBudget};
 use crate::transport::command_buffer::CommandBuffer;
 use crate::wire::frame::{Frame, Kind};
-use crate::wire::handshake::level_of_version;
 use crate::wire::lease::LeaseSubject;
 use crate::wire::request::Route;
-use crate::wire::{PROTOCOL_VERSION_AUTH, PROTOCOL_VERSION_LARGE};
 
 /// A request ends this long before its client gives up, so that the client learns why it was not
 /// served. A request with a short timeout ends after three quarters of it.
@@ -102,16 +100,10 @@ impl Native {
     pub(super) fn on_frame(&self, client: &Rc<ClientConnection>, frame: &Frame, now: Duration) {
         client.on_request();
         let admitted = match frame.kind {
-            Kind::LOGIN | Kind::AUTH if client.level >= level_of_version(PROTOCOL_VERSION_AUTH) => {
-                self.begin_auth(client, frame)
-            }
-            Kind::USAGE if client.level >= level_of_version(PROTOCOL_VERSION_LARGE) => {
-                self.begin_usage(client, frame)
-            }
-            Kind::ACTIVITY if client.level >= FeatureLevel::PURGE => {
-                self.begin_activity(client, frame)
-            }
-            Kind::QUOTA if client.level >= FeatureLevel::PURGE => self.begin_quota(client, frame),
+            Kind::LOGIN | Kind::AUTH => self.begin_auth(client, frame),
+            Kind::USAGE => self.begin_usage(client, frame),
+            Kind::ACTIVITY => self.begin_activity(client, frame),
+            Kind::QUOTA => self.begin_quota(client, frame),
             _ => self.admit(client, frame, now),
         };
         if let Err(error) = admitted {

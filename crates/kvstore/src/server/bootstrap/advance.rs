@@ -15,7 +15,6 @@ use crate::server::error::ServeError;
 use crate::server::events::Event;
 use crate::server::events::event_log::EventLog;
 use crate::server::local::{LocalMember, Phase};
-use crate::server::log::logged_level;
 use crate::server::peer::dial::CONNECT_TIMEOUT;
 use crate::server::peer::{OwnAddress, Peers};
 use crate::server::replica::{RunningReplica, clock_since};
@@ -23,7 +22,7 @@ use crate::server::settings::Settings;
 use crate::server::state::Server;
 use crate::server::warnings::new_cluster::missing_data_warning;
 use crate::service::Machine;
-use crate::store::{FeatureLevel, Store, StoreLimits};
+use crate::store::{Store, StoreLimits};
 
 impl Settings {
     /// The bootstrap of a server with these settings.
@@ -164,9 +163,6 @@ impl Server {
         let clock = clock_since(self.local.started.into_std());
         let running = RunningReplica::start(data_dir, cluster, recovered, &self.settings, clock)?;
         self.local.phase = Phase::Running(Box::new(running));
-        if self.settings.level_hold.is_some_and(|hold| hold < FeatureLevel::SUPPORTED) {
-            self.peers.known.set_logged_level(logged_level(&mut self.local));
-        }
         self.own_address = OwnAddress::load(&mut self.local, &self.events, &self.failures);
         self.local.leaderless_since = Instant::now();
         self.peers.on_members_changed();

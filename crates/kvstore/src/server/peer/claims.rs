@@ -11,7 +11,6 @@ use super::dial::{self, Purpose};
 use crate::server::local::LocalMember;
 use crate::server::state::SharedServer;
 use crate::service::{Host, awaited_members};
-use crate::store::FeatureLevel;
 
 /// The pause between two checks for a server that may claim a reservation.
 const CHECK_INTERVAL: Duration = Duration::from_millis(100);
@@ -44,7 +43,6 @@ async fn claim(server: &SharedServer, member: Member, at: &ServerAddr) {
     let server = &mut *server.borrow_mut();
     let is_claimant = reached.session.member == member && reached.session.cluster.is_none();
     if is_claimant
-        && reached.session.level >= FeatureLevel::ETCD
         && server.check_level_of(member.id, reached.session.level).is_ok()
         && server.replica_mut().is_some_and(|it| it.claim_reservation(member, &at.address))
     {

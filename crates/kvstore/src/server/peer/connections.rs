@@ -23,10 +23,8 @@ use crate::forward;
 use crate::metrics::{Histogram, PeerTraffic};
 use crate::server::meter::round_trips::RoundTrips;
 use crate::service::{ForwardMessage, SendError};
-use crate::wire::PROTOCOL_VERSION_ACTIVITY;
 use crate::wire::digest::{self, DigestMessage};
 use crate::wire::frame::FrameError;
-use crate::wire::handshake::level_of_version;
 use crate::wire::peer;
 use crate::wire::repair::{self, RepairMessage};
 use crate::wire::server_report::{self, ReportMessage};
@@ -264,9 +262,6 @@ impl PeerConnections {
         let connection = self.to_member(to).ok_or(SendError::NotNow)?;
         let open = connection.open.borrow();
         let open = open.as_ref().ok_or(SendError::NotNow)?;
-        if !open.session.accepts_forwarding() {
-            return Err(SendError::Unsupported);
-        }
         // A leader's queue may be full of entries, and a keep-alive must still get its response.
         let bytes_max = match message {
             ForwardMessage::Request { .. } | ForwardMessage::Watching => FORWARD_QUEUED_BYTES_MAX,
@@ -283,23 +278,19 @@ impl PeerConnections {
         Ok(())
     }
 
-    /// Whether a member's protocol version has reports. `None` without a connection to it.
-    pub(super) fn accepts_reports(&self, member: Member) -> Option<bool> {
-        // Reports and forwarding began with the same version.
-        Some(self.to_member(member)?.open.borrow().as_ref()?.session.accepts_forwarding())
+    /// Whether there is a connection on which a member receives messages.
+    pub(super) fn is_open_to(&self, member: Member) -> bool {
+        self.to_member(member).is_some_and(|connection| connection.open.borrow().is_some())
     }
 
-    /// Whether a member is connected, and reports what its clients do.
+    /// Whether a member is connected, and so reports what its clients do.
     pub(super) fn accepts_activity(&self, member: Member) -> bool {
-        let level = || Some(self.to_member(member)?.open.borrow().as_ref()?.session.level);
-        level() >= Some(level_of_version(PROTOCOL_VERSION_ACTIVITY))
+        self.is_open_to(member)
     }
 
     /// Sends a report or a request for one, unless the member cannot receive it now.
     pub(super) fn send_report_message(&self, to: Member, message: &ReportMessage) {
-        if self.accepts_reports(to) == Some(true) {
-            self.send_now(to, |out, recipient| server_report::encode(out, recipient, message));
-        }
+        self.send_now(to, |out, recipient| server_report::encode(out, recipient, message));
     }
 
     /// Returns false if the member cannot receive the message now. Value files exist only at a

@@ -278,7 +278,7 @@ async fn shake_hands(
             if let (RefusedReason::Cluster, Some(id)) = (&refused.reason, id) {
                 server.borrow().events.log(etcd::cluster_mismatch(id));
             }
-            Err(ConnectError::Refused(refused.text))
+            Err(ConnectError::Refused(refused.with_advice()))
         }
         Answer::Welcome(welcome) => {
             let session = server.borrow().local.identity().check_welcome(id, address, &welcome);

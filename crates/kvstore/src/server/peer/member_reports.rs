@@ -33,8 +33,7 @@ pub(super) async fn leaderless_reports<'a>(
             && status.role != ServerRole::Removed
             && let Ok(details) = client.details(&endpoint).await
         {
-            let last_term = details.and_then(|it| it.last_term);
-            reports.push(LeaderlessReport { status, last_term });
+            reports.push(LeaderlessReport { status, last_term: details.last_term });
         }
     }
     reports

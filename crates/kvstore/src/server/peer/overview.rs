@@ -81,16 +81,12 @@ impl Peers {
         let exchange = self.reports.get(member).filter(|_| !is_local);
         let report = exchange.and_then(Exchange::report);
         let is_recent = report.as_ref().is_some_and(|(age, _)| *age <= REPORT_AGE_MAX);
-        let state = match self.connections.accepts_reports(member) {
+        let is_up = match local.is_member(member) {
+            true => self.connections.is_open_to(member) && (is_recent || is_local),
             // A server that is not a member yet sends no reports.
-            _ if !local.is_member(member) => {
-                let is_waiting = self.join_requests().any(|it| it.member == member);
-                if is_waiting { MemberState::Up } else { MemberState::Unreachable }
-            }
-            Some(false) => MemberState::Unsupported,
-            Some(true) if is_recent || is_local => MemberState::Up,
-            Some(true) | None => MemberState::Unreachable,
+            false => self.join_requests().any(|it| it.member == member),
         };
+        let state = if is_up { MemberState::Up } else { MemberState::Unreachable };
         // A server that has not yet applied the entry that enables auth has not checked its caller.
         let is_unchecked = |report: &ServerReport| {
             let is_behind = own.status.applied < report.status.applied || local.store().is_none();
@@ -105,7 +101,7 @@ impl Peers {
         let Some(node) = local.node().filter(|_| !local.is_reported_rolled_back()) else { return };
         let members: Vec<Member> = node.configuration().members().collect();
         for member in members {
-            if self.connections.accepts_reports(member) == Some(true)
+            if self.connections.is_open_to(member)
                 && self.exchange_with(local, member).is_some_and(Exchange::admit_request)
             {
                 self.connections.send_report_message(member, &ReportMessage::Request);

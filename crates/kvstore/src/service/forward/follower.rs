@@ -75,15 +75,6 @@ impl<R: Requester> Service<R> {
                 return;
             }
             self.forwarder.on_sent(leader, now);
-            if sent == Err(SendError::Unsupported) {
-                let message = format!(
-                    "the leader {} runs an older kvctl that accepts no forwarded requests; \
-                     upgrade all members",
-                    leader.id
-                );
-                let error = ServiceError::not_applied(ErrorKind::Unsupported, message);
-                self.on_attempt_failed(host, now, (leader, attempt), error);
-            }
         }
     }
 

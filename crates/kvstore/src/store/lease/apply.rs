@@ -68,13 +68,6 @@ impl Keyspace {
         removed as u64
     }
 
-    /// Removes all leases with their keys, for the backup of a client without lease support.
-    pub(in crate::store) fn remove_all_leases(&mut self) {
-        for lease in self.leases().clone().granted_after(None) {
-            self.remove_lease(lease.grant.id);
-        }
-    }
-
     /// Grants the new leases of these steps, one for each TTL. After an error nothing has changed.
     pub(in crate::store) fn grant_for_puts(
         &mut self,

@@ -188,7 +188,7 @@ fn tokens_end_with_the_password_the_user_a_backup_or_too_many_later_ones() {
     }
     let store = reloaded(&store);
     assert_eq!([0, 1].map(|number| is_valid(&store, Caller::Token(token(number)))), [false, true]);
-    assert!(!is_valid(&store.clone().into_backup(FeatureLevel::ETCD), Caller::Token(token(1))));
+    assert!(!is_valid(&store.clone().into_backup(FeatureLevel::PURGE), Caller::Token(token(1))));
     let same_hash = Some(PasswordHash("hash".into()));
     for end in
         [AuthChange::SetPassword("ana".into(), same_hash), AuthChange::DeleteUser("ana".into())]
@@ -222,13 +222,12 @@ fn not_even_root_can_make_a_token_or_lock_itself_out() {
 }
 
 #[test]
-fn a_backup_for_an_earlier_release_has_no_record_that_it_cannot_read() {
+fn a_backup_for_the_previous_release_has_its_level_and_all_users() {
     let mut store = store();
     forward(&mut store, user("root"), &set(tag(1), "a")).unwrap();
-    for level in [FeatureLevel::BASE, FeatureLevel::LEASES] {
-        let backup = reloaded(&store.clone().into_backup(level));
-        assert!(backup.get(b"a").is_some() && backup.auth().users().next().is_none());
-    }
+    let backup = reloaded(&store.clone().into_backup(FeatureLevel::PURGE));
+    assert!(backup.get(b"a").is_some() && backup.level() <= FeatureLevel::PURGE);
+    assert_eq!(backup.auth().users().count(), store.auth().users().count());
 }
 
 /// Keys of up to two bytes from a small alphabet, so that ranges often touch.

@@ -196,11 +196,10 @@ fn a_backup_and_a_recovery_drop_checkpoints() {
     cluster.run(40 * SECOND);
     let mut recovered = cluster.log.store.clone();
     recovered.skip_ahead(1000);
-    let backups = [FeatureLevel::LEASES, FeatureLevel::ETCD]
-        .map(|level| cluster.log.store.clone().into_backup(level));
+    let backup = cluster.log.store.clone().into_backup(FeatureLevel::SUPPORTED);
     cluster.change_leader();
     assert!(cluster.remaining(id) < Some(25 * SECOND));
-    for store in backups.into_iter().chain([recovered]) {
+    for store in [backup, recovered] {
         cluster.log.store = store;
         cluster.change_leader();
         assert_eq!(cluster.remaining(id), Some(60 * SECOND));

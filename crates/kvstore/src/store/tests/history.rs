@@ -215,14 +215,11 @@ fn a_backup_has_no_history_and_applies_no_transaction_twice() {
     log.set("a", "secret");
     let action = Action::Txn(txn(&[put("a", "new")]));
     log.act(tag(0), &action);
-    for level in [FeatureLevel::BASE, FeatureLevel::HISTORY] {
-        let mut log = Log { store: log.store.clone().into_backup(level), ..log }.restored();
-        assert_eq!((log.store.level(), log.value("a")), (level, Some(&b"new"[..])));
-        assert!(!written(&log.store).windows(6).any(|it| it == b"secret"));
-        log.act(None, &Action::RaiseLevel(FeatureLevel::HISTORY));
-        log.act(tag(0), &action);
-        assert_eq!(log.store.revision(), Revision(3));
-    }
+    let mut log = Log { store: log.store.into_backup(FeatureLevel::SUPPORTED), ..log }.restored();
+    assert_eq!((log.store.level(), log.value("a")), (FeatureLevel::HISTORY, Some(&b"new"[..])));
+    assert!(!written(&log.store).windows(6).any(|it| it == b"secret"));
+    log.act(tag(0), &action);
+    assert_eq!(log.store.revision(), Revision(3));
 }
 
 #[test]

@@ -122,13 +122,10 @@ fn leases_need_their_level() {
 }
 
 #[test]
-fn a_backup_for_a_program_without_leases_leaves_out_their_keys() {
-    let mut log = Log::with_lease();
-    log.set("c", "1");
-    for (level, keys, leases) in [(FeatureLevel::BASE, 1, 0), (FeatureLevel::LEASES, 3, 1)] {
-        let saved = Log { store: log.store.clone().into_backup(level), next: 0 }.restored().store;
-        assert_eq!((saved.size().keys, saved.leases().count()), (keys, leases));
-    }
+fn a_backup_has_the_leases_and_their_keys() {
+    let store = Log::with_lease().store.into_backup(FeatureLevel::SUPPORTED);
+    let saved = Log { store, next: 0 }.restored().store;
+    assert_eq!((saved.size().keys, saved.leases().count()), (2, 1));
 }
 
 #[test]

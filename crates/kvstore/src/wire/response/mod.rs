@@ -47,7 +47,7 @@ pub enum Response {
     Transferred(Transferred),
     /// A part of the answer to a request for the whole state.
     SnapshotPart(SnapshotPart),
-    /// Answer to a request of version 4.
+    /// A response about the history, a transaction or a lease.
     Store(Box<StoreAnswer>),
     /// The request could not be served.
     Error(ErrorReply),

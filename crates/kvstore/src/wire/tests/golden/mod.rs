@@ -2,7 +2,7 @@
 //! changes its place, or a new one comes before others, both ends of a test go on understanding
 //! each other, since both were built from the same sources; old programs hear garbage.
 //!
-//! `released.txt` has a line for each message, command and snapshot of protocol versions 3 to 7 and
+//! `released.txt` has a line for each message, command and snapshot of protocol version 7 and
 //! feature levels 0 to 5. A checksum freezes it. `ADD_BYTES=1 cargo test --workspace --lib golden`
 //! writes all other examples to `unreleased.txt`. They need a later protocol version or feature
 //! level, and move to `released.txt` when that is released.
@@ -31,7 +31,7 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 /// The CRC-32 of `released.txt`. Only a release changes it.
-const RELEASED_CHECKSUM: u32 = 0xa784_323e;
+const RELEASED_CHECKSUM: u32 = 0x82cf_bf22;
 
 /// Examples of an enum with their names, one for each variant. A new variant, or a new field of
 /// one, does not compile before it stands here.
@@ -126,7 +126,6 @@ impl Golden {
 fn every_message_has_the_bytes_that_were_released() {
     let mut golden = Golden::default();
     handshakes::add(&mut golden);
-    handshakes::add_with_levels(&mut golden);
     requests::add(&mut golden);
     responses::add(&mut golden);
     peers::add(&mut golden);
