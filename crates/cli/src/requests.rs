@@ -180,14 +180,17 @@ impl CommandContext {
     }
 }
 
-/// Whether there is no leader, but a server may have data. The details of the error list each
-/// server's condition, and a server that is still joining a cluster rejects stale reads.
+/// Whether there is no leader, but a server may have data. A server that is still joining a cluster
+/// rejects stale reads.
 fn may_read_stale(error: &Error) -> bool {
-    let joining = ServerCondition::Ok { role: ServerRole::Joining, term: 0 }.to_string();
-    let mut responding = error.details().iter().filter(|line| line.contains(" ok, ")).peekable();
-    let all_are_joining = responding.peek().is_some() && responding.all(|it| it.contains(&joining));
+    let role = |server: &ServerReport| match server.condition {
+        ServerCondition::Ok { role, .. } => Some(role),
+        _ => None,
+    };
+    let mut roles = error.servers().iter().filter_map(role).peekable();
+    let all_are_joining = roles.peek().is_some() && roles.all(|it| it == ServerRole::Joining);
     // An error without that list is the refusal of a leader, which refuses stale reads too.
-    error.kind() == ErrorKind::NoLeader && !all_are_joining && !error.details().is_empty()
+    error.kind() == ErrorKind::NoLeader && !all_are_joining && !error.servers().is_empty()
 }
 
 fn condition_failed(selection: &Selection, error: Error) -> Failure {

@@ -95,12 +95,12 @@ pub(super) fn check((old, old_level): (&Path, u32), (new, new_level): (&Path, u3
     site.verify();
     eprintln!("all servers run the new program at level {new_level}, and have every key");
 
-        fs::remove_dir_all(site.cluster.directory().join("archive")).expect("it is there");
-        archive::run_until_current(&site.cluster, &old.to_string_lossy(), "");
-        site.write(|number| number % 8 == 2);
-        archive::run_until_current(&site.cluster, &old.to_string_lossy(), "");
-        site.verify();
-        eprintln!("the old program still writes an archive, and the new one restores it");
+    fs::remove_dir_all(site.cluster.directory().join("archive")).expect("it is there");
+    archive::run_until_current(&site.cluster, &old.to_string_lossy(), "");
+    site.write(|number| number % 8 == 2);
+    archive::run_until_current(&site.cluster, &old.to_string_lossy(), "");
+    site.verify();
+    eprintln!("the old program still writes an archive, and the new one restores it");
 }
 
 impl Site {
@@ -176,11 +176,11 @@ impl Site {
             let damage = events.iter().find(|line| line.contains("damaged"));
             assert_eq!(damage, None, "{id} could not read its data");
         }
-            archive::catch_up(cluster, "");
-            cluster.kvctl(&["backup", "verify", "archive"]).expect_code(0);
-            cluster.kvctl(&["backup", "extract", "archive", "extracted"]).expect_code(0);
-            let shown = cluster.kvctl(&["snapshot", "show", "extracted"]).expect_code(0);
-            check("the archive", &shown.stdout);
-            fs::remove_file(cluster.directory().join("extracted")).expect("it is there");
+        archive::catch_up(cluster, "");
+        cluster.kvctl(&["backup", "verify", "archive"]).expect_code(0);
+        cluster.kvctl(&["backup", "extract", "archive", "extracted"]).expect_code(0);
+        let shown = cluster.kvctl(&["snapshot", "show", "extracted"]).expect_code(0);
+        check("the archive", &shown.stdout);
+        fs::remove_file(cluster.directory().join("extracted")).expect("it is there");
     }
 }

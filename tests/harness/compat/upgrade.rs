@@ -10,8 +10,8 @@ use serde_json::Value;
 use super::etcd_load::{EtcdLoad, start_secured};
 use super::features::FeatureLoad;
 use super::replay::EXTRA;
-use super::traffic::{PATIENCE, Traffic};
 use super::rollback;
+use super::traffic::{PATIENCE, Traffic};
 use crate::cluster::{Cluster, Settings, clean_command, eventually, run};
 
 /// Answers to every client between two steps.

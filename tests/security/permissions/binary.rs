@@ -8,8 +8,9 @@ use kvstore::wire::auth::{AuthFailure, Login, Secret};
 use kvstore::wire::frame::{self, FRAME_BYTES_MAX};
 use kvstore::wire::handshake::VersionRange;
 use kvstore::wire::request::{Get, Write};
-use kvstore::wire::{PROTOCOL_VERSION_MAX, 
-    ClusterClaim, Consistency, Frame, Hello, Kind, Message, Response, Role, Route,
+use kvstore::wire::{
+    ClusterClaim, Consistency, Frame, Hello, Kind, Message, PROTOCOL_VERSION_MAX, Response, Role,
+    Route,
 };
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;

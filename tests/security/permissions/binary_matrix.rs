@@ -119,10 +119,7 @@ fn reads() -> Vec<Case> {
         case(scan(Selection::Range { from: "k/a".into(), to: None }, None), Root),
         case(ScanAt { at, scan: prefix().into() }, Read(Wide)),
         case(query(QuerySubject::Key { key: "k/a".into(), revision }), Read(Narrow)),
-        case(
-            query(QuerySubject::Changes { keys: all(), from: None, through: None }),
-            Read(Wide),
-        ),
+        case(query(QuerySubject::Changes { keys: all(), from: None, through: None }), Read(Wide)),
         case(results(txn.clone()), Read(Wide)),
         case(results(deleting), Read(Wide)),
         case(watch(all(), None), Read(Wide)),
@@ -159,15 +156,15 @@ fn writes() -> Vec<Case> {
         case(txn(set(SetLease::None)), Write(Narrow)),
         case(txn(set(SetLease::Existing(lease()))), Write(Wide).after(keys)),
         case(txn(Transaction { comparisons, ..set(SetLease::None) }), ReadWrite(Wide)),
-        case(
-            txn(Transaction { fences: fences.clone(), ..set(SetLease::None) }),
-            ReadWrite(Wide),
-        ),
+        case(txn(Transaction { fences: fences.clone(), ..set(SetLease::None) }), ReadWrite(Wide)),
         case(action(Action::Compact(Revision(2))), Root),
         case(action(Action::Grant(None, Ttl::at_least(Duration::from_hours(1)).unwrap())), User),
         case(action(Action::Revoke(lease())), Write(Wide).after(keys)),
         Case { since: 8, ..case(action(Action::FencedCompact(Revision(2), fences.clone())), Root) },
-        Case { since: 8, ..case(action(Action::FencedRevoke(lease(), fences)), ReadWrite(Wide).after(keys)) },
+        Case {
+            since: 8,
+            ..case(action(Action::FencedRevoke(lease(), fences)), ReadWrite(Wide).after(keys))
+        },
         case(action(Action::RaiseLevel(FeatureLevel::ETCD)), reserved),
         case(action(Action::CompactThrough(Revision(2))), reserved),
         case(action(Action::MarkMinute(1)), reserved),

@@ -13,7 +13,7 @@ use kvstore::wire::lease::LeaseSubject;
 use kvstore::wire::peer::Recipient;
 use kvstore::wire::query::{QuerySubject, StoreAnswer};
 use kvstore::wire::request::{Selection, Status};
-use kvstore::wire::{ErrorCode, Kind, RequestOutcome, Response};
+use kvstore::wire::{Kind, Response};
 use raft::node::{Boot, Incarnation};
 use serde_json::json;
 use verify::cluster::eventually;

@@ -5,18 +5,18 @@ use std::rc::Rc;
 
 use bytes::BytesMut;
 use kvstore::peer_identity::{self, HandshakeError, PeerSession, RETRY_AFTER, VERIFY_TIMEOUT};
+use kvstore::wire::PROTOCOL_VERSION_MAX;
 use kvstore::wire::frame::{self, HANDSHAKE_FRAME_BYTES_MAX};
 use kvstore::wire::handshake::{
     Answer, Hello, PeerHello, Role, VersionRange, Welcome, level_of_version,
 };
-use kvstore::wire::PROTOCOL_VERSION_MAX;
 use raft::bootstrap::ServerAddr;
 use raft::driver::Input;
 use raft::node::{Member, Term};
 use raft::storage::{DirEpoch, EpochCheck};
 
-use crate::check::levels::OLD_PROTOCOL_VERSION;
 use crate::check::Broken;
+use crate::check::levels::OLD_PROTOCOL_VERSION;
 
 use super::agenda::MILLISECOND;
 use super::happening::Happening;

@@ -3,14 +3,10 @@
 use std::io::{self, Write};
 use std::sync::{Mutex, PoisonError};
 
+use kvstore::wire::texts::is_network_advice;
+
 use super::timeline::Timeline;
 use crate::context::Console;
-
-/// Whether a server's warning advises to check the network. In a demo, the user has caused the
-/// fault on purpose.
-pub(super) fn is_network_advice(warning: &str) -> bool {
-    warning.contains("check that the servers can reach each other")
-}
 
 /// The output of the shell.
 pub(super) struct Terminal(pub(super) Timeline);
@@ -28,6 +24,7 @@ impl Console for Terminal {
     }
 
     fn shows_note(&self, text: &str) -> bool {
+        // In a demo, the user has caused a fault of the network on purpose.
         !is_network_advice(text)
     }
 }

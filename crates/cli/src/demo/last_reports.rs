@@ -4,10 +4,10 @@ use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use kvstore::wire::texts::is_network_advice;
 use serde_json::Value;
 use tokio::time::{Instant, timeout};
 
-use super::console::is_network_advice;
 use super::http::get_json;
 use super::layout::ServerLayout;
 

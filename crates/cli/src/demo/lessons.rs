@@ -43,7 +43,6 @@ impl Lessons {
     /// Returns the explanation that is due after a server's event.
     pub(super) fn after(&mut self, id: &str, event: &Value, faults: &Faults) -> Option<String> {
         let text = |name| event.get(name).and_then(Value::as_str);
-        let reason = text("reason").unwrap_or_default();
         let (name, lesson) = match text("event")? {
             "asks" => after_pre_vote(id, event, faults)?,
             "leader-gone" if !faults.stopped_clocks.contains(id) => ("crash", CRASH.to_owned()),
@@ -52,12 +51,8 @@ impl Lessons {
             "confirmed" if !reaches_majority(id, event, faults)? => {
                 ("unconfirmed read", UNCONFIRMED_READ.to_owned())
             }
-            "vote" if reason == format!("already voted for {id}") => {
-                ("split vote", SPLIT_VOTE.to_owned())
-            }
-            "vote" if reason == format!("the leader {id} is still active") => {
-                ("active leader", ACTIVE_LEADER.to_owned())
-            }
+            "vote" if text("voted_for") == Some(id) => ("split vote", SPLIT_VOTE.to_owned()),
+            "vote" if text("leader") == Some(id) => ("active leader", ACTIVE_LEADER.to_owned()),
             _ => return None,
         };
         self.given.insert(name).then_some(lesson)

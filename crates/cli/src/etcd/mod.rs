@@ -120,7 +120,7 @@ fn print_config(flags: Settings) -> Result<(), Failure> {
     let config = translation.configuration();
     let config = config.map_err(|error| hints::failure(error.into(), &translation))?;
     let checked = check_certificates(&config, &translation.cluster.id);
-    warnings.extend(checked.map_err(|error| hints::failure(error, &translation))?);
+    warnings.extend(checked.map_err(|error| hints::failure(error, &translation))?.all);
     print_warnings(&warnings);
     print_text(&translation.printed())
 }

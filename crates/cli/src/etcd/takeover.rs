@@ -164,8 +164,7 @@ impl Flags for Settings {
         let checked = check_certificates(&config, &me.id);
         let warnings = checked.map_err(|error| invalid(hints::failure(error, &translation)))?;
         // etcd accepts such a CA, so its clients would be locked out by the takeover.
-        let weak_key = warnings.into_iter().find(|it| it.contains("RSA key of"));
-        weak_key.map_or(Ok(()), |warning| Err(Error::Flags(warning)))
+        warnings.key_size.map_or(Ok(()), |warning| Err(Error::Flags(warning)))
     }
 
     fn load_tls(&self, me: &Identity, directory: &Path) -> Result<StandaloneTls, Error> {

@@ -85,10 +85,7 @@ impl Cluster {
     ///
     /// # Errors
     /// The server did not respond.
-    pub async fn details_of(
-        &self,
-        server: &Endpoint,
-    ) -> Result<DetailReport, ServerCondition> {
+    pub async fn details_of(&self, server: &Endpoint) -> Result<DetailReport, ServerCondition> {
         self.transport.details(server).await
     }
 

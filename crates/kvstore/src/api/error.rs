@@ -1,8 +1,6 @@
 //! How a call fails, for programs and for people.
 
-use crate::client::{
-    ClientError, RequestId, ScanError, ServerCondition, ServerReport, access_error,
-};
+use crate::client::{ClientError, RequestId, ScanError, ServerCondition, ServerReport, TlsProblem};
 use crate::store::auth::AuthError;
 use crate::store::command::Invalid;
 use crate::store::{Refusal, Rejection, Revision};
@@ -47,6 +45,9 @@ struct ErrorData {
     auth_error: Option<AuthError>,
     /// The error is about the results of a transaction that was carried out.
     is_after_txn: bool,
+    is_cluster_replaced: bool,
+    /// The state of each server, if no server could serve the call.
+    servers: Vec<ServerReport>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -165,6 +166,8 @@ impl Error {
             oldest_revision: None,
             auth_error: None,
             is_after_txn: false,
+            is_cluster_replaced: false,
+            servers: Vec::new(),
         };
         Error { data: Box::new(data) }
     }
@@ -203,13 +206,21 @@ impl Error {
     #[doc(hidden)]
     #[must_use]
     pub fn is_cluster_replaced(&self) -> bool {
-        self.data.text == CLUSTER_REPLACED
+        self.data.is_cluster_replaced
+    }
+
+    /// The state of each server, if no server could serve the call.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn servers(&self) -> &[ServerReport] {
+        &self.data.servers
     }
 
     /// Reports this error as the cause of a lost lease.
     pub(super) fn into_lease_lost(self) -> Error {
         let mut lost = Error::new(ErrorKind::LeaseLost, self.data.text);
         lost.data.auth_error = self.data.auth_error;
+        lost.data.is_cluster_replaced = self.data.is_cluster_replaced;
         lost
     }
 
@@ -399,12 +410,14 @@ impl From<ClientError> for Error {
         let mut converted = Error::new(kind, lines.next().unwrap_or_default());
         let data = &mut converted.data;
         data.details = lines.map(|line| line.trim().to_owned()).collect();
-        if error.is_cluster_replaced() {
+        (data.servers, data.is_cluster_replaced) =
+            (error.servers().to_vec(), error.is_cluster_replaced());
+        if data.is_cluster_replaced {
             (data.kind, data.retryable) = (ErrorKind::Unreachable, Retryable::No);
             CLUSTER_REPLACED.clone_into(&mut data.text);
         }
-        if let Some(cause) = error.servers().iter().find_map(|it| it.condition.tls_failure()) {
-            data.explain_tls_failure(&error, cause);
+        if let Some(failure) = error.servers().iter().find_map(|it| it.condition.tls_failure()) {
+            data.explain_tls_failure(&error, failure);
         }
         if is_passing_refusal(&error) {
             data.retryable = Retryable::Yes;
@@ -412,7 +425,9 @@ impl From<ClientError> for Error {
         match &error {
             ClientError::TooLarge { .. }
             | ClientError::Refused { code: ErrorCode::TooLarge, .. } => data.http_status = 413,
-            ClientError::Refused { code: ErrorCode::Invalid, .. } => data.http_status = 400,
+            ClientError::Refused { code: ErrorCode::Invalid | ErrorCode::Auth(_), .. } => {
+                data.http_status = 400
+            }
             ClientError::Refused { code: ErrorCode::Overloaded | ErrorCode::Busy, .. } => {
                 data.http_status = 429;
             }
@@ -428,8 +443,8 @@ impl From<ClientError> for Error {
 
 impl ErrorData {
     /// Adds a hint, and names the cause in the first line if no server could be used.
-    fn explain_tls_failure(&mut self, error: &ClientError, cause: &str) {
-        self.details.extend(tls_hint(cause).map(|hint| format!("hint: {hint}")));
+    fn explain_tls_failure(&mut self, error: &ClientError, (problem, cause): (TlsProblem, &str)) {
+        self.details.extend(problem.hint().map(|hint| format!("hint: {hint}")));
         let ClientError::Unwelcome { servers } = error else { return };
         let is_refused = |it: &&ServerReport| matches!(it.condition, ServerCondition::Refused(_));
         if servers.iter().filter(is_refused).count() > servers.len() / 2 {
@@ -445,27 +460,12 @@ impl ErrorData {
 /// The cause, if the call has failed for lack of a login or a permission.
 fn access_error_of(error: &ClientError) -> Option<AuthError> {
     match error {
-        ClientError::Refused { code: ErrorCode::Invalid, text, .. } => access_error(text),
+        ClientError::Refused { code, .. } => code.access_error(),
         ClientError::Unwelcome { servers } => {
             servers.iter().find_map(|server| server.condition.access_error())
         }
         _ => None,
     }
-}
-
-/// What to do about a TLS failure.
-fn tls_hint(cause: &str) -> Option<&'static str> {
-    let hints = [
-        ("requires TLS", "give the CA with --cacert, KVCTL_CACERT or [tls] in the configuration"),
-        ("does not use TLS", "check the address; for plaintext, omit --cacert and the [tls] table"),
-        ("requires a client certificate", "give one with --cert and --key, or in [tls.client]"),
-        ("rejected the client", "check --cert and --key; see: kvctl help cert issue"),
-        ("chains to", "check the CA certificates in --cacert and in the server's certificate file"),
-        ("unknown CA", "give the CA that signed the server's certificate with --cacert"),
-        ("for the host", "use a host that the certificate names, or see: kvctl help cert issue"),
-        ("server's certificate", "replace the server's certificate; see: kvctl help cert issue"),
-    ];
-    hints.into_iter().find(|(words, _)| cause.contains(words)).map(|(_, hint)| hint)
 }
 
 /// Whether a server refused for a reason that passes by itself.

@@ -7,14 +7,14 @@ use super::error::{ClientError, ServerCondition};
 use super::login::login_timeout;
 use super::status::{ClusterStatus, ServerStatus};
 use super::transport::Transport;
-use crate::store::auth::AuthError;
 use crate::store::Revision;
+use crate::store::auth::AuthError;
 use crate::wire::Response;
 use crate::wire::admin::{Change, Changed, MemberChange, Transfer, Transferred};
 use crate::wire::auth::{AuthRequest, AuthResponse};
 use crate::wire::query::{FeatureReport, Features, StoreAnswer};
 use crate::wire::request::{Log, Request};
-use crate::wire::response::{LogEntries, StatusReport, oversized_revision_prefix};
+use crate::wire::response::{LogEntries, StatusReport};
 use std::time::Duration;
 
 impl Transport {
@@ -46,10 +46,10 @@ impl Transport {
 
     /// The leader's warning that a revision is too large for the history, if it gives one in time.
     pub(crate) async fn oversized_revision_warning(&self, revision: Revision) -> Option<String> {
-        let (pool, prefix) = (&self.inner.pool, oversized_revision_prefix(revision));
+        let pool = &self.inner.pool;
         let patience = self.status_timeout();
         let report = diagnose::status(pool, pool.likely_leader(), patience).await.ok()?;
-        report.warnings.into_iter().find(|warning| warning.starts_with(&prefix))
+        report.oversized_revision_warning(revision).cloned()
     }
 
     /// Reads at most `limit` entries of one server's log from the index `from` on, in words.

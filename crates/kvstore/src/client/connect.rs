@@ -2,8 +2,9 @@
 //! the server's address does not serve this client, it uses the server's port for clients, or a
 //! [relay](crate::wire::relay).
 
+use super::cause::{Cause, TlsProblem};
 use super::connection::{ANSWER_BYTES_MAX, Path};
-use super::error::TLS_FAILURE;
+use super::error::ServerCondition;
 use super::login::Account;
 use super::security::{PLAINTEXT_PASSWORD, Security};
 use super::socket::Socket;
@@ -34,7 +35,7 @@ const OTHER_SERVER_AT_CLIENT_PORT: &str = "this is a peer URL, and its client po
 pub(super) enum ConnectError {
     /// The operating system could not reach the server.
     #[error("{0}")]
-    Io(String),
+    Io(Cause),
     /// The server did not respond.
     #[error("timed out after {} ms", .0.as_millis())]
     TimedOut(Duration),
@@ -42,8 +43,8 @@ pub(super) enum ConnectError {
     #[error("refused: {}", .0.with_advice())]
     Refused(Refused),
     /// One side rejected the other's certificate, or only one side uses TLS.
-    #[error("{TLS_FAILURE}{0}")]
-    Tls(String),
+    #[error("TLS: {1}")]
+    Tls(TlsProblem, String),
     /// The server did not accept the user name or the password.
     #[error("{0}")]
     Login(AuthError),
@@ -54,11 +55,24 @@ pub(super) enum ConnectError {
     #[error("{0}")]
     Wrong(String),
     /// Its cluster ID differs from the one that this client saw first.
-    #[error(
-        "belongs to another cluster, which may lack acknowledged writes; restart this program to \
-         use the new one"
-    )]
+    #[error("{}", Cause::OtherCluster)]
     OtherCluster,
+}
+
+impl From<ConnectError> for ServerCondition {
+    fn from(error: ConnectError) -> ServerCondition {
+        match error {
+            ConnectError::TimedOut(after) => ServerCondition::TimedOut(after),
+            ConnectError::Io(cause) => ServerCondition::Failed(cause),
+            ConnectError::OtherCluster => ServerCondition::Failed(Cause::OtherCluster),
+            ConnectError::Wrong(text) => ServerCondition::Failed(Cause::Other(text)),
+            ConnectError::Tls(problem, text) => ServerCondition::Refused(Cause::Tls(problem, text)),
+            ConnectError::Login(error) => ServerCondition::Refused(Cause::Access(error)),
+            ConnectError::Refused(_) | ConnectError::PlaintextPassword => {
+                ServerCondition::Refused(Cause::other(error))
+            }
+        }
+    }
 }
 
 impl ConnectError {
@@ -78,7 +92,7 @@ impl ConnectError {
         match self {
             ConnectError::Io(_) | ConnectError::TimedOut(_) => false,
             ConnectError::Login(_) | ConnectError::PlaintextPassword => true,
-            ConnectError::Tls(_) | ConnectError::Wrong(_) | ConnectError::OtherCluster => true,
+            ConnectError::Tls(..) | ConnectError::Wrong(_) | ConnectError::OtherCluster => true,
             ConnectError::Refused(refused) => matches!(
                 refused.reason,
                 RefusedReason::WrongMagic
@@ -140,7 +154,7 @@ impl Handshaken {
                 return Ok(frame);
             }
             if self.stream.read_buf(&mut self.input).await.map_err(|it| io_error(&it))? == 0 {
-                return Err(ConnectError::Io("connection closed during the login".to_owned()));
+                return Err(ConnectError::Io(Cause::other("connection closed during the login")));
             }
         }
     }
@@ -153,7 +167,9 @@ impl Handshaken {
             Kind::AUTH_FAILURE => {
                 AuthFailure::decode_body(&frame.body).map(|it| Some(ConnectError::Login(it.error)))
             }
-            _ => ErrorReply::decode_body(&frame.body).map(|error| Some(ConnectError::Io(format!("cannot log in: {error}")))),
+            _ => ErrorReply::decode_body(&frame.body).map(|error| {
+                Some(ConnectError::Io(Cause::Other(format!("cannot log in: {error}"))))
+            }),
         };
         failure.map_err(|error| not_ours(&error))?.map_or(Ok(()), Err)
     }
@@ -277,14 +293,18 @@ async fn shake_hands(
         }
         // The header of a TLS alert.
         if let [0x15, 3, 1..=4, 0, 2, ..] = input[..] {
-            return Err(ConnectError::Tls("the server requires TLS".to_owned()));
+            return Err(ConnectError::Tls(TlsProblem::Required, "the server requires TLS".into()));
         }
         let decoded = frame::decode(&mut input, HANDSHAKE_FRAME_BYTES_MAX);
         if let Some(frame) = decoded.map_err(|error| not_ours(&error))? {
             break frame;
         }
         match stream.read_buf(&mut input).await {
-            Ok(0) => return Err(ConnectError::Io("connection closed during the handshake".into())),
+            Ok(0) => {
+                return Err(ConnectError::Io(Cause::other(
+                    "connection closed during the handshake",
+                )));
+            }
             Ok(_) => {}
             Err(error) => return Err(io_error(&error)),
         }
@@ -330,16 +350,20 @@ impl Expected {
 
 fn io_error(error: &io::Error) -> ConnectError {
     #[cfg(feature = "tls")]
-    if let Some(cause) = crate::tls::explain(error, crate::tls::Remote::Server) {
-        return ConnectError::Tls(cause);
+    if let Some(error) = error.get_ref().and_then(|it| it.downcast_ref()) {
+        let text = crate::tls::explain_tls(error, crate::tls::Remote::Server);
+        return ConnectError::Tls(TlsProblem::of(error), text);
     }
+    let text = error.to_string();
     ConnectError::Io(match error.kind() {
         io::ErrorKind::UnexpectedEof => {
-            "connection closed during the TLS handshake; the server may not use TLS".to_owned()
+            Cause::other("connection closed during the TLS handshake; the server may not use TLS")
         }
-        io::ErrorKind::ConnectionRefused => "connection refused".to_owned(),
-        io::ErrorKind::ConnectionReset => "connection reset".to_owned(),
-        _ => error.to_string(),
+        io::ErrorKind::ConnectionRefused => Cause::ConnectionRefused,
+        io::ErrorKind::ConnectionReset => Cause::other("connection reset"),
+        // The standard library reports a failed lookup without an error kind of its own.
+        _ if text.starts_with("failed to lookup") => Cause::NameLookup(text),
+        _ => Cause::Other(text),
     })
 }
 

@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 
+use super::cause::Cause;
 use super::diagnose;
 use super::endpoint::Endpoint;
 use super::error::ServerCondition;
@@ -21,13 +22,11 @@ impl Transport {
     /// The version, disk and settings of a server.
     pub(crate) async fn details(&self, server: &Endpoint) -> Result<DetailReport, ServerCondition> {
         let frame = self.inspect(server, |timeout_ms| Details { timeout_ms }).await?;
-        let malformed =
-            |error| ServerCondition::Unanswered(format!("sent a malformed response: {error}"));
         if frame.kind == Kind::DETAIL_REPORT {
-            return DetailReport::decode_body(&frame.body).map_err(malformed);
+            return DetailReport::decode_body(&frame.body).map_err(ServerCondition::malformed);
         }
-        match super::login::decode_response(&frame).map_err(malformed)? {
-            Response::Error(error) => Err(ServerCondition::Refused(error.text)),
+        match Response::decode(&frame).map_err(ServerCondition::malformed)? {
+            Response::Error(error) => Err(ServerCondition::Refused(error.into())),
             other => Err(diagnose::unexpected(other)),
         }
     }
@@ -41,7 +40,7 @@ impl Transport {
     ) -> Result<Frame, ServerCondition> {
         let (index, patience) = (self.inner.find(server)?, self.status_timeout());
         let request = request(u32::try_from(patience.as_millis()).unwrap_or(u32::MAX));
-        let lost = || ServerCondition::Failed("connection lost".to_owned());
+        let lost = || ServerCondition::Failed(Cause::other("connection lost"));
         let exchange = async {
             let (pool, choice) = (&self.inner.pool, ServerChoice::Only(index));
             let pooled = pool.reach(choice, None, RetryLimit::OneAttempt).await;

@@ -1,11 +1,10 @@
 //! Asking servers about themselves: for a status, and for errors that tell how each server was
 //! found.
 
-use super::connect::ConnectError;
+use super::cause::Cause;
 use super::connection::{NoAnswer, Sent};
 use super::endpoint::Endpoint;
 use super::error::{ServerCondition, ServerReport};
-use super::login::decode_response;
 use super::options::RetryLimit;
 use super::server_pool::{ServerChoice, ServerIndex, ServerPool};
 use super::status::{ClusterStatus, ServerStatus};
@@ -201,27 +200,17 @@ async fn ask_until_answered(
     sent: &mut Sent,
 ) -> Result<Response, ServerCondition> {
     request.set_timeout_ms(u32::try_from(patience.as_millis()).unwrap_or(u32::MAX));
-    let mut lost = ServerCondition::Failed("cannot be reached".to_owned());
+    let mut lost = ServerCondition::Failed(Cause::other("cannot be reached"));
     // A connection may have ended unnoticed since it was used the last time, so one is not enough.
     for _ in 0..2 {
         let reach = pool.reach(ServerChoice::Only(index), None, RetryLimit::OneAttempt).await;
         let Ok(pooled) = reach else {
-            return Err(match pool.last_failure(index) {
-                Some(ConnectError::TimedOut(after)) => ServerCondition::TimedOut(after),
-                Some(
-                    error @ (ConnectError::Refused(_)
-                    | ConnectError::Tls(_)
-                    | ConnectError::Login(_)
-                    | ConnectError::PlaintextPassword),
-                ) => ServerCondition::Refused(error.to_string()),
-                Some(error) => ServerCondition::Failed(error.to_string()),
-                None => lost,
-            });
+            return Err(pool.last_failure(index).map_or(lost, ServerCondition::from));
         };
         let pending = match pooled.connection.send(|out, id| request.encode(out, id)) {
             Ok(pending) => pending,
             Err(error) => {
-                lost = ServerCondition::Failed(error.to_string());
+                lost = ServerCondition::Failed(Cause::other(error));
                 continue;
             }
         };
@@ -231,22 +220,20 @@ async fn ask_until_answered(
             Err(NoAnswer { sent: how, why }) => {
                 *sent = how;
                 lost = match how {
-                    Sent::No => ServerCondition::Failed(why.to_string()),
-                    Sent::Maybe => ServerCondition::Unanswered(why.to_string()),
+                    Sent::No => ServerCondition::Failed(Cause::other(why)),
+                    Sent::Maybe => ServerCondition::Unanswered(Cause::other(why)),
                 };
                 continue;
             }
         };
-        return match decode_response(&frame) {
-            Ok(Response::Error(error)) if pool.renew_login(&pooled, &error.text) => {
-                lost = ServerCondition::Refused(error.text);
+        return match Response::decode(&frame) {
+            Ok(Response::Error(error)) if pool.renew_login(&pooled, error.code) => {
+                lost = ServerCondition::Refused(error.into());
                 continue;
             }
-            Ok(Response::Error(error)) => Err(ServerCondition::Refused(error.text)),
+            Ok(Response::Error(error)) => Err(ServerCondition::Refused(error.into())),
             Ok(response) => Ok(response),
-            Err(error) => {
-                Err(ServerCondition::Unanswered(format!("sent a malformed response: {error}")))
-            }
+            Err(error) => Err(ServerCondition::malformed(error)),
         };
     }
     Err(lost)
@@ -254,8 +241,6 @@ async fn ask_until_answered(
 
 /// A server answered another question than the one that was asked.
 pub(crate) fn unexpected(response: Response) -> ServerCondition {
-    ServerCondition::Unanswered(format!(
-        "sent an unexpected response of kind {:#04x}",
-        response.kind().0
-    ))
+    let text = format!("sent an unexpected response of kind {:#04x}", response.kind().0);
+    ServerCondition::Unanswered(Cause::Other(text))
 }

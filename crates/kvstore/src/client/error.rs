@@ -1,19 +1,15 @@
 //! How a call can fail. The one question that matters to a caller, whether something can have
 //! happened, is answered by every variant.
 
+use super::cause::{Cause, TlsProblem};
 use super::endpoint::Endpoint;
-use super::login::access_error;
 use super::session::RequestId;
 use crate::store::Refusal;
 use crate::store::auth::AuthError;
 use crate::wire::response::ServerRole;
-use crate::wire::{ErrorCode, LeaderHint};
+use crate::wire::{DecodeError, ErrorCode, LeaderHint};
 use std::fmt;
 use std::time::Duration;
-
-/// Precedes the cause of a TLS failure in a [`ServerCondition::Refused`]. That type is exhaustive
-/// and released, so it can carry the cause only as text.
-pub(super) const TLS_FAILURE: &str = "TLS: ";
 
 /// The error of a call. Each variant states whether the call can have had an effect.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -107,9 +103,10 @@ impl ClientError {
         !matches!(self, ClientError::Unknown { .. } | ClientError::InDoubt { .. })
     }
 
-    /// A refusal that retrying does not change.
-    pub(super) fn refused(server: String, text: String) -> ClientError {
-        ClientError::Refused { code: ErrorCode::Invalid, text, server, leader: None }
+    /// The server has not accepted the user, or has denied the request.
+    pub(super) fn denied(server: String, error: AuthError) -> ClientError {
+        let (code, text) = (ErrorCode::Auth(error), error.to_string());
+        ClientError::Refused { code, text, server, leader: None }
     }
 
     /// The state of each server, if the error lists it.
@@ -153,13 +150,13 @@ pub enum ServerCondition {
         term: u64,
     },
     /// The server could not be reached. Nothing was sent.
-    Failed(String),
+    Failed(Cause),
     /// The connection attempt timed out. Nothing was sent.
     TimedOut(Duration),
     /// The server rejected the connection or the request. The request had no effect.
-    Refused(String),
+    Refused(Cause),
     /// The request was sent, but the response was missing or malformed.
-    Unanswered(String),
+    Unanswered(Cause),
 }
 
 impl ServerCondition {
@@ -167,47 +164,53 @@ impl ServerCondition {
     #[doc(hidden)]
     #[must_use]
     pub fn is_access_failure(&self) -> bool {
-        self.tls_failure().is_some() || self.access_error().is_some()
+        matches!(self, ServerCondition::Refused(Cause::Tls(..) | Cause::Access(_)))
     }
 
-    /// A stable name for the cause. This type is exhaustive and released, so some causes can be
-    /// recognized only by their text.
+    /// A stable name for the cause.
     #[doc(hidden)]
     #[must_use]
     pub fn cause(&self) -> &'static str {
         match self {
             ServerCondition::Ok { .. } => "ok",
-            ServerCondition::TimedOut(_) => "timeout",
-            ServerCondition::Unanswered(why) if why.starts_with("timed out") => "timeout",
-            ServerCondition::Refused(_) if self.tls_failure().is_some() => "tls",
-            ServerCondition::Refused(_) if self.access_error().is_some() => "access_denied",
+            _ if self.is_timeout() => "timeout",
+            ServerCondition::Refused(Cause::Tls(..)) => "tls",
+            ServerCondition::Refused(Cause::Access(_)) => "access_denied",
             ServerCondition::Refused(_) => "rejected",
-            ServerCondition::Failed(why) if why == "connection refused" => "connection_refused",
-            // The standard library reports a failed lookup without an error kind of its own.
-            ServerCondition::Failed(why) if why.starts_with("failed to lookup") => "name_lookup",
-            ServerCondition::Failed(_) | ServerCondition::Unanswered(_) => "other",
+            ServerCondition::Failed(Cause::ConnectionRefused) => "connection_refused",
+            ServerCondition::Failed(Cause::NameLookup(_)) => "name_lookup",
+            _ => "other",
         }
+    }
+
+    /// Whether the server did not accept the connection or did not respond in time.
+    #[must_use]
+    pub fn is_timeout(&self) -> bool {
+        matches!(self, Self::TimedOut(_) | Self::Unanswered(Cause::TimedOut(_)))
     }
 
     /// The error, if the server has not accepted the user or has denied the request.
-    pub(crate) fn access_error(&self) -> Option<AuthError> {
-        match self {
-            ServerCondition::Refused(why) => access_error(why),
-            _ => None,
-        }
+    #[must_use]
+    pub fn access_error(&self) -> Option<AuthError> {
+        let ServerCondition::Refused(Cause::Access(error)) = self else { return None };
+        Some(*error)
     }
 
-    /// The cause, if TLS failed with this server.
-    pub(crate) fn tls_failure(&self) -> Option<&str> {
-        match self {
-            ServerCondition::Refused(why) => why.strip_prefix(TLS_FAILURE),
-            _ => None,
-        }
+    /// The problem and its description, if TLS failed with this server.
+    #[must_use]
+    pub fn tls_failure(&self) -> Option<(TlsProblem, &str)> {
+        let ServerCondition::Refused(Cause::Tls(problem, text)) = self else { return None };
+        Some((*problem, text))
     }
 
     /// It was asked and did not answer within this time.
     pub(super) fn silent_for(time: Duration) -> ServerCondition {
-        ServerCondition::Unanswered(ServerCondition::TimedOut(time).to_string())
+        ServerCondition::Unanswered(Cause::TimedOut(time))
+    }
+
+    /// Its response could not be decoded.
+    pub(super) fn malformed(error: DecodeError) -> ServerCondition {
+        ServerCondition::Unanswered(Cause::Other(format!("sent a malformed response: {error}")))
     }
 }
 
@@ -217,7 +220,7 @@ impl fmt::Display for ServerCondition {
             ServerCondition::Ok { role, term } => write!(formatter, "ok, {role}, term {term}"),
             ServerCondition::Failed(why)
             | ServerCondition::Refused(why)
-            | ServerCondition::Unanswered(why) => formatter.write_str(why),
+            | ServerCondition::Unanswered(why) => why.fmt(formatter),
             ServerCondition::TimedOut(after)
                 if after.subsec_millis() == 0 && after.as_secs() > 0 =>
             {

@@ -44,6 +44,7 @@ mod admin;
 mod attempts;
 mod call;
 #[cfg(feature = "tls")]
+mod cause;
 mod certificates;
 mod connect;
 mod connection;
@@ -80,6 +81,7 @@ mod tls_sources;
 mod transport;
 
 pub use crate::compat::client::{Client, ClientOptions, Rest, ScanResult, ScanStream};
+pub use cause::{Cause, TlsProblem};
 pub use endpoint::Endpoint;
 pub use error::{ClientError, ServerCondition, ServerReport};
 pub use options::{Redirect, WriteOptions};
@@ -90,7 +92,6 @@ pub use snapshot::SnapshotStream;
 pub use status::{ClusterStatus, ServerStatus};
 
 pub(crate) use diagnose::unexpected;
-pub(crate) use login::access_error;
 pub(crate) use options::{RetryLimit, Settings};
 pub(crate) use requests::found_by_get;
 pub(crate) use scan::{KeyStream, ScanError, ScannedKeys};

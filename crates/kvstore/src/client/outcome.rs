@@ -111,10 +111,9 @@ impl Call<'_> {
 
     /// Whether the request is retried after a new login. That happens once for each server.
     fn logs_in_again(&self, pooled: &PooledConnection, error: &ErrorReply) -> bool {
-        if error.code != ErrorCode::Invalid
-            || error.outcome == RequestOutcome::Unknown
+        if error.outcome == RequestOutcome::Unknown
             || self.attempts().logged_in_again.contains(&pooled.index)
-            || !self.inner.pool.renew_login(pooled, &error.text)
+            || !self.inner.pool.renew_login(pooled, error.code)
         {
             return false;
         }
@@ -203,6 +202,7 @@ impl Call<'_> {
             }),
             ErrorCode::TooLarge
             | ErrorCode::Invalid
+            | ErrorCode::Auth(_)
             | ErrorCode::SessionExpired
             | ErrorCode::NoSpace
             | ErrorCode::UnknownKind

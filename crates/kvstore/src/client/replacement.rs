@@ -4,6 +4,7 @@
 
 use super::attempts::Retry;
 use super::call::Call;
+use super::cause::Cause;
 use super::connect::ConnectError;
 use super::diagnose::STATUS_TIMEOUT;
 use super::error::{ClientError, ServerCondition, ServerReport};
@@ -29,8 +30,7 @@ impl ClientError {
             ServerCondition::Unanswered(_) => true,
             _ => false,
         };
-        // `ServerCondition` is exhaustive and released, so it carries this cause only as text.
-        let replaced = ServerCondition::Failed(ConnectError::OtherCluster.to_string());
+        let replaced = ServerCondition::Failed(Cause::OtherCluster);
         servers.iter().any(|server| server.condition == replaced)
             && servers.iter().filter(is_original).count() < needed
     }

@@ -5,7 +5,6 @@ use super::attempts::{CallResult, Retry};
 use super::call::{Call, CallKind, WriteBody, check_runtime};
 use super::connection::{NoAnswer, PendingAnswer, SendError, Sent};
 use super::error::ClientError;
-use super::login::decode_response;
 use super::options::Redirect;
 use super::security::PLAINTEXT_PASSWORD;
 use super::server_pool::{PooledConnection, ServerChoice, ServerIndex, Unreachable};
@@ -289,7 +288,7 @@ impl<'a> Call<'a> {
             let pooled = match reach {
                 Ok(pooled) => pooled,
                 Err(Unreachable::Login(error)) => {
-                    let refused = ClientError::refused("the cluster".into(), error.to_string());
+                    let refused = ClientError::denied("the cluster".into(), error);
                     return CallResult::Failed(refused);
                 }
                 Err(_) => return CallResult::Unreachable,
@@ -475,7 +474,7 @@ impl<'a> Call<'a> {
                 self.inner.pool.note_answer(pooled.index);
                 Retry::Stop(CallResult::Report(frame))
             }
-            Ok(frame) => match decode_response(&frame) {
+            Ok(frame) => match Response::decode(&frame) {
                 Ok(response) => self.classify(pooled, response),
                 Err(error) => {
                     let why = format!("the server sent a malformed response: {error}");

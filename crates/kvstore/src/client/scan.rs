@@ -4,7 +4,6 @@
 use super::call::{Call, CallKind, TIMEOUT_MAX};
 use super::diagnose;
 use super::error::ClientError;
-use super::login::access_error;
 use super::stream_link::{Interrupted, StreamLink};
 use super::transport::Transport;
 use crate::store::{KeyVersion, Rejection, Revision};
@@ -127,7 +126,7 @@ impl Transport {
             Some(at) => Request::ScanAt(ScanAt { at, scan: Box::new(scan) }),
         };
         let call = Call::new(&self.inner, CallKind::Read(request), timeout);
-        let (first, count) = match with_leases(call.run().await?) {
+        let (first, count) = match call.run().await? {
             Response::KeysChunk(first) => (first, None),
             Response::ScanChunk(ScanChunk { revision, content: ScanContent::Count(count) }) => {
                 (KeysChunk { revision, end: ChunkEnd::Complete, entries: Vec::new() }, Some(count))
@@ -144,20 +143,6 @@ impl Transport {
         let (link, KeysChunk { revision, end, entries }) =
             (call.take_stream().ok_or_else(no_link)?, first);
         Ok(KeyStream { link, entries: entries.into(), revision, count, limit, end, timeout })
-    }
-}
-
-/// Gives the keys from a server of version 3, which has no leases, the form of version 4.
-fn with_leases(response: Response) -> Response {
-    match response {
-        Response::ScanChunk(ScanChunk {
-            revision,
-            content: ScanContent::Entries { end, entries },
-        }) => {
-            let entries = entries.into_iter().map(KeyVersion::from).collect();
-            Response::KeysChunk(KeysChunk { revision, end, entries })
-        }
-        other => other,
     }
 }
 
@@ -237,14 +222,14 @@ impl KeyStream {
     async fn next_entries(&mut self) -> Result<(ChunkEnd, Vec<KeyVersion>), ClientError> {
         let server = self.link.server();
         let failed = |why| ClientError::ReadTimeout { server, timeout: self.timeout, why };
-        match self.link.response(self.timeout).await.map(with_leases) {
+        match self.link.response(self.timeout).await {
             Ok(Response::KeysChunk(KeysChunk { revision, end, entries }))
                 if revision == self.revision =>
             {
                 Ok((end, entries))
             }
-            Ok(Response::Error(error)) if access_error(&error.text).is_some() => {
-                Err(ClientError::refused(self.link.server(), error.text))
+            Ok(Response::Error(error)) if let Some(error) = error.code.access_error() => {
+                Err(ClientError::denied(self.link.server(), error))
             }
             Ok(Response::Error(error)) => Err(failed(error.text)),
             Ok(_) => Err(failed("unexpected response during the scan".into())),

@@ -1,6 +1,7 @@
 //! The cluster as its members see it: every server is asked about itself, and together they tell
 //! who leads.
 
+use super::cause::Cause;
 use super::endpoint::Endpoint;
 use super::error::{ClientError, ServerCondition, ServerReport};
 use crate::store::Revision;
@@ -67,7 +68,7 @@ impl ClusterStatus {
                 };
                 self.servers.iter().find(is_it).map(report_of).unwrap_or_else(|| {
                     let (id, address) = (Some(member.id.clone()), member.address.clone());
-                    let condition = ServerCondition::Failed("was not contacted".to_owned());
+                    let condition = ServerCondition::Failed(Cause::other("was not contacted"));
                     ServerReport { endpoint: Endpoint { id, address }, condition }
                 })
             })

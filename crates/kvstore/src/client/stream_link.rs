@@ -2,7 +2,6 @@
 
 use super::connect::Handshaken;
 use super::connection::ANSWER_BYTES_MAX;
-use super::login::decode_response;
 use crate::wire::{Response, frame};
 use std::time::Duration;
 use tokio::io::AsyncReadExt;
@@ -36,7 +35,7 @@ impl StreamLink {
                     Interrupted::Lost(format!("the server sent a malformed response: {error}"))
                 };
                 if let Some(frame) = decoded.map_err(|error| garbage(&error))? {
-                    return decode_response(&frame).map_err(|error| garbage(&error));
+                    return Response::decode(&frame).map_err(|error| garbage(&error));
                 }
                 let lost = "connection lost before the response";
                 match stream.read_buf(input).await {

@@ -1,6 +1,7 @@
 //! The state that all calls of a client share: settings, server pool and session. The calls are in
 //! `requests.rs`, `scan.rs`, `snapshot.rs`, `reserve.rs` and `admin.rs`.
 
+use super::cause::Cause;
 use super::diagnose::{Diagnoses, Diagnosis};
 use super::endpoint::Endpoint;
 use super::error::{ClientError, ServerCondition};
@@ -82,7 +83,7 @@ impl Inner {
         // The pool has the address of a URL.
         endpoint.address = parse_endpoint(&endpoint.address).map_or(endpoint.address, |it| it.0);
         let found = self.pool.find_or_add(&endpoint);
-        found.ok_or_else(|| ServerCondition::Failed("too many known servers".to_owned()))
+        found.ok_or_else(|| ServerCondition::Failed(Cause::other("too many known servers")))
     }
 
     /// Returns the state of all servers, for an error to report.

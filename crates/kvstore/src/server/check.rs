@@ -45,7 +45,7 @@ pub fn check_config(config: &FullConfig, id: Option<&str>) -> Result<Vec<String>
     }
     warnings.extend(config.tls.iter().flat_map(insecure::weak_tls));
     if let Some(id) = id {
-        warnings.extend(check_certificates(config, id)?);
+        warnings.extend(check_certificates(config, id)?.all);
     }
     id.map(|id| crate::frontend::LoginPolicy::load(&config.auth, id)).transpose()?;
     if !exposed.is_empty() {
@@ -64,9 +64,23 @@ pub fn check_config(config: &FullConfig, id: Option<&str>) -> Result<Vec<String>
 /// # Errors
 /// The server would not start with these files.
 #[doc(hidden)]
-pub fn check_certificates(config: &FullConfig, id: &str) -> Result<Vec<String>, ServeError> {
-    let Some(tls) = &config.tls else { return Ok(Vec::new()) };
-    Ok(ServerTls::load(tls, id)?.credentials().warnings().map(|(_, text)| text).collect())
+pub fn check_certificates(
+    config: &FullConfig,
+    id: &str,
+) -> Result<CertificateWarnings, ServeError> {
+    let Some(tls) = &config.tls else { return Ok(CertificateWarnings::default()) };
+    let tls = ServerTls::load(tls, id)?;
+    let all = tls.credentials().warnings().map(|(_, text)| text).collect();
+    Ok(CertificateWarnings { all, key_size: tls.credentials().key_size_warning() })
+}
+
+/// The warnings about certificates that do not work, or soon will not.
+#[derive(Debug, Default)]
+pub struct CertificateWarnings {
+    /// All of them.
+    pub all: Vec<String>,
+    /// The first one whose cause is the size of an RSA key.
+    pub key_size: Option<String>,
 }
 
 /// Servers on different machines may have the same `metrics_listen`, and others may not.

@@ -6,7 +6,6 @@ use super::digest::{Coverage, Digest};
 use super::history::{History, HistorySize, HistoryStart};
 use super::keyspace::Keyspace;
 use super::member_attributes::MemberTable;
-use super::prefix_quota::Quotas;
 use super::session::Sessions;
 use super::upload::Uploads;
 use super::value::in_memory;

@@ -200,10 +200,12 @@ pub fn bundle_expiry(bundle: &[CertificateDer<'_>], chain: &[CertificateDer<'_>]
     last_ca.or_else(|| parse_all(bundle).map(end).max())
 }
 
-/// Why no certificate of a bundle can issue those of clients. `None` if one can, or if the bundle
-/// evidently lists the clients themselves. Expiry is reported separately.
+/// The subject and the fault of a CA, if no certificate of a bundle can issue those of clients.
+/// `None` also if the bundle evidently lists the clients themselves. Expiry is reported separately.
 #[cfg(feature = "server")]
-pub(crate) fn client_bundle_problem(bundle: &[CertificateDer<'_>]) -> Option<String> {
+pub(crate) fn client_bundle_problem(
+    bundle: &[CertificateDer<'_>],
+) -> Option<(String, super::Fault)> {
     use super::verifier::chain::{Usage, check_certificate};
     let mut problem = None;
     for it in parse_all(bundle) {
@@ -211,7 +213,7 @@ pub(crate) fn client_bundle_problem(bundle: &[CertificateDer<'_>]) -> Option<Str
         let fault = check_authority(&it).and(check_certificate(&it, Usage::Client, start)).err()?;
         let is_leaf = !it.is_ca() && matches!(it.extended_key_usage(), Ok(Some(_)));
         if !is_leaf {
-            problem.get_or_insert_with(|| format!("{:?} {fault}", it.subject().to_string()));
+            problem.get_or_insert_with(|| (it.subject().to_string(), fault));
         }
     }
     problem

@@ -179,6 +179,14 @@ impl fmt::Display for Fault {
 
 impl std::error::Error for ChainError {}
 
+impl ChainError {
+    /// The error of our verifier inside one of rustls.
+    pub(crate) fn of(error: &CertificateError) -> Option<&ChainError> {
+        let CertificateError::Other(other) = error else { return None };
+        other.0.downcast_ref()
+    }
+}
+
 fn list_names(presented: &[String]) -> String {
     let escape = |name: &String| name.escape_debug().take(255).collect::<String>();
     let names: Vec<String> = presented.iter().take(NAMES_MAX).map(escape).collect();

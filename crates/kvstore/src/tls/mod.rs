@@ -22,12 +22,13 @@ pub use certificate::CertificateInfo;
 pub use credentials::{Identity, Trust, bundle_expiry, client_config, provider, server_name};
 pub use explain::{Remote, explain, explain_tls, is_tls_record};
 pub use file::{FileError, PemFile};
+pub(crate) use verifier::chain::{ChainError, Position};
 pub(crate) use verifier::signature::{verify_tls12_signature, verify_tls13_signature};
 pub use verifier::valid_from;
 #[cfg(feature = "server")]
 pub(crate) use {
-    credentials::client_bundle_problem, verifier::handshake_signature_methods,
-    verifier::names::verify_host,
+    credentials::client_bundle_problem, verifier::chain::Fault,
+    verifier::handshake_signature_methods, verifier::names::verify_host,
 };
 
 /// The ALPN protocol of clients of the binary protocol. A client may also offer none.

@@ -51,6 +51,7 @@ pub mod snapshot;
 #[cfg(test)]
 #[cfg(feature = "service")]
 mod tests;
+pub mod texts;
 #[doc(hidden)]
 pub mod tls;
 #[doc(hidden)]

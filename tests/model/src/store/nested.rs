@@ -6,8 +6,8 @@ use std::collections::BTreeMap;
 use kvstore::store::SetLease;
 use kvstore::store::nested::{Block, Condition, NestedTxn, SignedOperand, Step};
 use kvstore::store::txn::{Branch, Relation, TxnOutcome};
-use kvstore::store::{FeatureLevel, 
-    Applied, KeyVersion, Keys, LeaseId, Outcome, Rejection, Revision, SessionTag,
+use kvstore::store::{
+    Applied, FeatureLevel, KeyVersion, Keys, LeaseId, Outcome, Rejection, Revision, SessionTag,
 };
 use raft::node::Index;
 
@@ -121,9 +121,10 @@ impl StoreModel {
             let (all, before) =
                 (Keys::Range("".into(), None), Revision(revision.0.saturating_sub(1)));
             let existed = |key| self.range(&Keys::Key(key), before).next().is_some();
-            if self.bounds.level >= FeatureLevel::PURGE && self
-                .changes(&all, revision, revision)
-                .any(|(version, _)| existed(version.key.clone()))
+            if self.bounds.level >= FeatureLevel::PURGE
+                && self
+                    .changes(&all, revision, revision)
+                    .any(|(version, _)| existed(version.key.clone()))
             {
                 self.bounds.without_replaced = Some(revision);
             }

@@ -9,9 +9,9 @@ use kvstore::holder::{
     LeaseValidity, QueueEntry, QueuePosition, enqueue, lock_key, lock_prefix, queue_position,
 };
 use kvstore::store::command::Command;
-use kvstore::store::{FeatureLevel, 
-    Action, Applied, Condition, Fence, Grant, KeyVersion, Keys, LeaseId, Operation, Refusal,
-    Rejection, Revision, SessionId, SessionTag, Ttl,
+use kvstore::store::{
+    Action, Applied, Condition, FeatureLevel, Fence, Grant, KeyVersion, Keys, LeaseId, Operation,
+    Refusal, Rejection, Revision, SessionId, SessionTag, Ttl,
 };
 use wal::sim_disk::Random;
 

@@ -10,9 +10,9 @@ use kvstore::store::auth::{
 use kvstore::store::command::Command;
 use kvstore::store::nested::{self, Block, NestedTxn, SignedOperand, Step};
 use kvstore::store::txn::{Comparison, Operand, Relation, Transaction, TxnOperation};
-use kvstore::store::{FeatureLevel, 
-    Action, Condition, Content, Extension, Fence, Keys, LeaseId, Operation, Order, SessionTag,
-    SetLease, Ttl,
+use kvstore::store::{
+    Action, Condition, Content, Extension, FeatureLevel, Fence, Keys, LeaseId, Operation, Order,
+    SessionTag, SetLease, Ttl,
 };
 use wal::sim_disk::Random;
 
@@ -117,7 +117,9 @@ impl Draw<'_> {
         let latest = Vec::from_iter(users.filter_map(|user| user.tokens.last().copied()));
         let new = TokenDigest(u128::from(self.number).to_le_bytes());
         match self.rng.below(5) {
-            _ if self.model.bounds().level < FeatureLevel::FENCES => AuthChange::AddToken(login, new),
+            _ if self.model.bounds().level < FeatureLevel::FENCES => {
+                AuthChange::AddToken(login, new)
+            }
             0 | 1 if !latest.is_empty() => AuthChange::RemovePrivateToken(self.rng.pick(&latest)),
             2 => AuthChange::AddToken(login, new),
             _ => AuthChange::AddPrivateToken(login, new),

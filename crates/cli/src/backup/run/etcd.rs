@@ -3,6 +3,8 @@
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use kvstore::client::TlsProblem;
+use kvstore::{Error, ErrorKind};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
@@ -24,12 +26,18 @@ async fn reports_version_of_etcd(address: &str) -> std::io::Result<bool> {
 }
 
 /// Explains the failure of the first request, if the servers are or may be etcd.
-pub(super) async fn explain(failure: Failure, context: &CommandContext) -> Failure {
+pub(super) async fn explain(error: Error, context: &CommandContext) -> Failure {
+    let conditions = || error.servers().iter().map(|server| &server.condition);
+    let mut tls_failures = conditions().filter_map(|condition| condition.tls_failure());
+    let failure = match error.kind() {
+        // Service units may treat the exit code of a refusal as final.
+        ErrorKind::Refused => Failure::from(error.clone()).with_exit(Exit::Unreachable),
+        _ => error.clone().into(),
+    };
     // With TLS, etcd and kvctl's own HTTP address refuse the protocol in the same way.
-    let text = failure.to_string();
-    if text.contains("serves another protocol") {
+    if tls_failures.any(|(problem, _)| problem == TlsProblem::OtherProtocol) {
         return failure.hint(format!("if this is etcd, it has no continuous backup; {ADVICE}"));
-    } else if !text.contains("timed out") {
+    } else if !conditions().any(|condition| condition.is_timeout()) {
         return failure;
     }
     let probes = context.servers().iter().map(async |server| {

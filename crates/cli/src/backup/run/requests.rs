@@ -11,8 +11,8 @@ use std::time::{Duration, Instant};
 
 use kvstore::config::Age;
 
-use super::source::Source;
 use super::TICK;
+use super::source::Source;
 use crate::args::BackupRunArgs;
 use crate::backup::archive::Archive;
 use crate::backup::catalog::Catalog;

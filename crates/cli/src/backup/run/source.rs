@@ -10,7 +10,7 @@ use kvstore::client::{Redirect, SnapshotStream};
 use kvstore::wire::Consistency;
 use kvstore::wire::feed::FeedPage;
 use kvstore::wire::snapshot::ExportFormat;
-use kvstore::{Cluster, Error, ErrorKind};
+use kvstore::{Cluster, Error};
 use tokio::runtime::Handle;
 
 use crate::context::CommandContext;
@@ -46,14 +46,9 @@ pub(super) struct Source {
 impl Source {
     pub(super) async fn connect(context: CommandContext) -> Result<Source, Failure> {
         let cluster = context.client().cluster();
-        // Service units may treat the exit code of a refusal as final.
-        let page = cluster.feed(NO_ENTRIES, NO_ENTRIES).await.map_err(|error| match error.kind() {
-            ErrorKind::Refused => Failure::from(error).with_exit(Exit::Unreachable),
-            _ => error.into(),
-        });
-        let cluster_id = match page {
+        let cluster_id = match cluster.feed(NO_ENTRIES, NO_ENTRIES).await {
             Ok(page) => page.cluster_id,
-            Err(failure) => return Err(super::etcd::explain(failure, &context).await),
+            Err(error) => return Err(super::etcd::explain(error, &context).await),
         };
         let servers = context.servers().chunks(1).map(|server| {
             context.another_client(server, Redirect::Never).map(|client| client.cluster())

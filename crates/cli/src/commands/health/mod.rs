@@ -105,9 +105,8 @@ async fn check(client: &Client) -> Result<Health, Failure> {
 /// TLS with only some servers is a problem of those servers.
 fn check_access(status: &ClusterStatus) -> Result<(), Failure> {
     let is_alone = status.reports().next().is_none();
-    let is_own_fault = |it: &ServerCondition| {
-        it.is_access_failure() && (is_alone || it.cause() == "access_denied")
-    };
+    let is_own_fault =
+        |it: &ServerCondition| it.is_access_failure() && (is_alone || it.access_error().is_some());
     match status.servers.iter().filter_map(|it| it.report.as_ref().err()).any(is_own_fault) {
         true => Err(status.without_answer().into()),
         false => Ok(()),

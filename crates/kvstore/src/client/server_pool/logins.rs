@@ -4,19 +4,23 @@ use super::{
     ConnectionState, PooledConnection, RuntimeId, ServerChoice, ServerPool, State, current_runtime,
 };
 use crate::client::connect::ConnectError;
-use crate::client::login::access_error;
 use crate::store::auth::AuthError;
+use crate::wire::ErrorCode;
 use std::sync::Arc;
 use tokio::time::Instant;
 
 impl ServerPool {
-    /// Prepares a new login if the error `text` says that the connection has none, as after auth
+    /// Prepares a new login if the error `code` says that the connection has none, as after auth
     /// was enabled. Returns whether a retry can help.
     ///
     /// The connection is replaced instead of being closed, so that its other requests get their
     /// responses. Of the calls that find it unauthenticated, only the first replaces it.
-    pub(in crate::client) fn renew_login(&self, pooled: &PooledConnection, text: &str) -> bool {
-        let is_unauthenticated = access_error(text).is_some_and(AuthError::is_unauthenticated);
+    pub(in crate::client) fn renew_login(
+        &self,
+        pooled: &PooledConnection,
+        code: ErrorCode,
+    ) -> bool {
+        let is_unauthenticated = code.access_error().is_some_and(AuthError::is_unauthenticated);
         if !is_unauthenticated || self.security.account.is_none() {
             return false;
         }

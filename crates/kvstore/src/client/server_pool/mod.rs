@@ -12,6 +12,7 @@ mod paths;
 
 pub(super) use members::refresh_members;
 
+use super::cause::Cause;
 use super::connect::{ConnectError, Expected};
 use super::connection::Connection;
 use super::connection_task;
@@ -590,7 +591,7 @@ impl Drop for Attempt {
             return;
         }
         if let Some(pool) = self.pool.upgrade() {
-            let error = ConnectError::Io("the client's runtime has shut down".to_owned());
+            let error = ConnectError::Io(Cause::other("the client's runtime has shut down"));
             pool.state().failed(self.index, self.runtime, error);
             pool.changed.notify_waiters();
         }

@@ -3,7 +3,7 @@
 use super::*;
 use crate::store::auth::{AuthError, Privilege};
 use crate::wire::auth::{AuthFailure, AuthResponse, Login};
-use crate::wire::frame::{FRAME_BYTES_MAX, HANDSHAKE_FRAME_BYTES_MAX, Kind, Message};
+use crate::wire::frame::{FRAME_BYTES_MAX, Kind, Message};
 use crate::{Error, ErrorKind};
 
 const DENIED: AuthError = AuthError::PermissionDenied(Privilege::Write);

@@ -1,7 +1,7 @@
 //! Scans, which come in parts on a connection of their own.
 
 use super::*;
-use crate::wire::response::{ChunkEnd, Entry, ScanChunk, ScanContent};
+use crate::wire::response::{ChunkEnd, Entry, KeysChunk, ScanChunk, ScanContent};
 
 fn entry(key: &'static str) -> Entry {
     let revision = Revision(3);
@@ -10,11 +10,8 @@ fn entry(key: &'static str) -> Entry {
 }
 
 fn chunk(end: ChunkEnd, keys: &[&'static str]) -> Response {
-    let entries = keys.iter().map(|key| entry(key)).collect();
-    Response::ScanChunk(ScanChunk {
-        revision: Revision(9),
-        content: ScanContent::Entries { end, entries },
-    })
+    let entries = keys.iter().map(|key| entry(key).into()).collect();
+    Response::KeysChunk(KeysChunk { revision: Revision(9), end, entries })
 }
 
 /// Accepts the connection that the client keeps and the one that it scans on.

@@ -3,10 +3,9 @@
 use bytes::BytesMut;
 
 use crate::service::{Effect, ErrorKind, ServiceError};
-use crate::wire::auth::AuthFailure;
-use crate::wire::frame::{self, FRAME_BYTES_MAX, FrameError};
-use crate::wire::response::{ErrorCode, ErrorReply, RequestOutcome};
 use crate::wire::DecodeError;
+use crate::wire::frame::FrameError;
+use crate::wire::response::{ErrorCode, ErrorReply, RequestOutcome};
 
 /// Appends an error.
 pub(super) fn encode_error(
@@ -14,24 +13,13 @@ pub(super) fn encode_error(
     id: u64,
     error: &ServiceError,
 ) -> Result<(), FrameError> {
-    let reply = error_reply(error);
-    match error.kind {
-        ErrorKind::Auth(error) => {
-            frame::encode(out, id, &AuthFailure { error, outcome: reply.outcome }, FRAME_BYTES_MAX)
-        }
-        _ => frame::encode(out, id, &reply, FRAME_BYTES_MAX),
-    }
-}
-
-pub(super) fn error_reply(error: &ServiceError) -> ErrorReply {
     let code = match error.kind {
         ErrorKind::NotLeader => ErrorCode::NotLeader,
         ErrorKind::NoLeader => ErrorCode::NoLeader,
         ErrorKind::Overloaded => ErrorCode::Overloaded,
         ErrorKind::TooLarge => ErrorCode::TooLarge,
-        ErrorKind::Invalid | ErrorKind::Auth(_) | ErrorKind::Member(_) | ErrorKind::Corrupt => {
-            ErrorCode::Invalid
-        }
+        ErrorKind::Invalid | ErrorKind::Member(_) | ErrorKind::Corrupt => ErrorCode::Invalid,
+        ErrorKind::Auth(error) => ErrorCode::Auth(error),
         ErrorKind::Timeout => ErrorCode::Timeout,
         ErrorKind::ShuttingDown => ErrorCode::ShuttingDown,
         ErrorKind::NoSpace | ErrorKind::PrefixQuota => ErrorCode::NoSpace,
@@ -46,7 +34,7 @@ pub(super) fn error_reply(error: &ServiceError) -> ErrorReply {
         Effect::Unknown => RequestOutcome::Unknown,
     };
     let (server, leader, text) = (error.server, error.leader.clone(), error.message.clone());
-    ErrorReply { code, outcome, server, leader, text }
+    ErrorReply { code, outcome, server, leader, text }.encode(out, id)
 }
 
 /// The error for a frame that is not a request.

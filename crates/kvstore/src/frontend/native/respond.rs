@@ -18,9 +18,7 @@ use crate::frontend::limits::Reservation;
 use crate::frontend::queue::ServiceResult;
 use crate::service::{Effect, ErrorKind, Report, Response, ResponseBody, ServiceError, TxnResults};
 use crate::store::txn::{ResultsPosition, TXN_LIST_MAX};
-use crate::store::{
-    Applied, EntryRef, PageBudget, Revision, Unloaded, View, WriteResult,
-};
+use crate::store::{Applied, EntryRef, PageBudget, Revision, Unloaded, View, WriteResult};
 use crate::wire::admin::{Changed, Transferred};
 use crate::wire::query::{QuerySubject, StoreAnswer};
 use crate::wire::response::encode_value;

@@ -7,14 +7,14 @@ use bytes::Bytes;
 use tokio::task::{spawn_local, yield_now};
 
 use super::connection::ClientConnection;
-use super::errors::error_reply;
+use super::errors::encode_error;
 use super::state::Native;
 use crate::activity::InFlight;
 use crate::frontend::handle::Handle;
 use crate::frontend::views::release;
 use crate::service::{ErrorKind, ServiceError};
 use crate::store::{KeyRange, PageBudget, Record, ScannedKey, Unloaded, View};
-use crate::wire::frame::{self, FRAME_BYTES_MAX};
+use crate::wire::frame;
 use crate::wire::query::{PinnedRevision, StoreAnswer};
 use crate::wire::request::{Content, Order, Scan};
 use crate::wire::response::{
@@ -143,8 +143,7 @@ async fn stream_scan(
     let sent = send_chunks(&handle, &client, (request_id, &scan), &mut view, &mut in_flight).await;
     if let Err(error) = sent {
         in_flight.set_outcome(Some(&error));
-        let reply = error_reply(&error);
-        match client.socket.append(|out| frame::encode(out, request_id, &reply, FRAME_BYTES_MAX)) {
+        match client.socket.append(|out| encode_error(out, request_id, &error)) {
             Ok(()) => client.socket.flush(),
             Err(_) => client.socket.close(),
         }
@@ -188,7 +187,7 @@ async fn send_chunks(
         };
         in_flight.add_bytes(entries.iter().map(|it| it.key.len() + it.value.len()).sum());
         let entries = entries.into_iter();
-        let head = (view.revision(), end, client.level);
+        let head = (view.revision(), end);
         match client.socket.append(|out| encode_scan_entries(out, request_id, head, entries)) {
             Ok(()) => client.socket.flush(),
             Err(_) => client.socket.close(),

@@ -17,7 +17,7 @@ use crate::frontend::limits::{MemoryBudget, Permits, Reservation};
 use crate::frontend::queue::{Recipient, ReplyTo, Submission};
 use crate::frontend::watch::hub::WatchHub;
 use crate::service::{Admin, Operation, Request, Routing, ServiceError, TIMEOUT_MAX};
-use crate::store::{PageBudget};
+use crate::store::PageBudget;
 use crate::transport::command_buffer::CommandBuffer;
 use crate::wire::frame::{Frame, Kind};
 use crate::wire::lease::LeaseSubject;

@@ -55,14 +55,19 @@ pub(super) fn vote_request_answered(
         (VoteKind::PreVote, Some(_)) => ("pre-vote", "would not vote for"),
     };
     let because = reason.as_ref().map(|reason| format!(": {reason}")).unwrap_or_default();
-    event("vote")
+    let record = event("vote")
         .field("candidate", candidate)
         .field("term", term)
         .field("binding", kind == VoteKind::Vote)
         .field("granted", refusal.is_none())
         .field("reason", reason.unwrap_or_default())
         .group(format!("{label} {answer} {candidate} {term}"))
-        .line(label, format!("{answer} {candidate} in term {term}{because}"))
+        .line(label, format!("{answer} {candidate} in term {term}{because}"));
+    match refusal {
+        Some(VoteRefusal::HasLeader(leader)) => record.field("leader", leader),
+        Some(VoteRefusal::VotedFor(other)) => record.field("voted_for", other),
+        _ => record,
+    }
 }
 
 pub(super) fn vote_received(voter: NodeId, term: Term, kind: VoteKind, granted: bool) -> Record {

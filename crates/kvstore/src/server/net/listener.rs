@@ -28,6 +28,7 @@ use crate::transport::buffered_socket::BufferedSocket;
 use crate::wire::frame::{self, Frame, FrameError, HANDSHAKE_FRAME_BYTES_MAX};
 use crate::wire::handshake::{ClusterClaim, Refused, RefusedReason, Role, level_of_version};
 use crate::wire::relay::{Directions, RELAY_HELLO, Relayed, fingerprint};
+use crate::wire::texts::TLS_REQUIRED;
 use crate::wire::{Message, PROTOCOL_VERSION_MAX};
 
 /// How long a connection may take to say what it is.
@@ -424,10 +425,6 @@ fn authorize(server: &mut Server, opened: &Opened) -> Result<(u16, Role), Refuse
         Refused::new(RefusedReason::Identity, reason)
     })
 }
-
-/// How the refusal of plaintext begins. Peers recognize this text, so it must not change.
-pub(in crate::server) const TLS_REQUIRED: &str =
-    "this server requires TLS, and the connection is plaintext";
 
 fn refuse_plaintext(server: &Server, remote: SocketAddr) -> Refused {
     server.rejections.report_plaintext(Port::Native, remote);

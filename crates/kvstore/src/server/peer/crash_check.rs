@@ -39,9 +39,12 @@ impl LeaderCrashCheck {
                     && session.epoch.boot_id.boot == self.boot;
                 if is_same { CrashCheckResult::NotProven } else { CrashCheckResult::Crashed }
             }
-            Err(ConnectError::Refused(_) | ConnectError::RolledBack(_) | ConnectError::Tls(_)) => {
-                CrashCheckResult::NotProven
-            }
+            Err(
+                ConnectError::Refused(_)
+                | ConnectError::TlsRequired(_)
+                | ConnectError::RolledBack(_)
+                | ConnectError::Tls(_),
+            ) => CrashCheckResult::NotProven,
             Err(
                 ConnectError::Unreachable
                 | ConnectError::NoTlsAnswer

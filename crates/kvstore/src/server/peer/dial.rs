@@ -16,7 +16,6 @@ use super::other_program::OtherProgram;
 use crate::config::{TlsMode, Url, host_of, socket_path};
 use crate::peer_identity::PeerSession;
 use crate::server::events::etcd;
-use crate::server::net::listener::TLS_REQUIRED;
 use crate::server::net::source_address::{connect_from, source_address};
 use crate::server::net::stream_listener::UNIX_REMOTE;
 use crate::server::platform;
@@ -68,6 +67,8 @@ pub(super) enum ConnectError {
     OtherProgram(OtherProgram),
     /// A server that does not accept this one, or that this one does not accept.
     Refused(String),
+    /// The same, because the connection is plaintext.
+    TlsRequired(String),
     /// A server that has seen a later start of this one: its directory is an older copy.
     RolledBack(String),
     /// One side has rejected the certificate of the other, or the other does not use TLS.
@@ -83,7 +84,7 @@ impl ConnectError {
             Self::Unreachable => 1,
             Self::NoAnswer(_) | Self::NoTlsAnswer | Self::OtherProgram(_) => 2,
             Self::Tls(_) => 3,
-            Self::Refused(_) => 4,
+            Self::Refused(_) | Self::TlsRequired(_) => 4,
             Self::RolledBack(_) => 5,
         }
     }
@@ -168,7 +169,7 @@ async fn connect_url(
     let mut result = shake_hands(server, to, (scheme, address), purpose).await;
     // Members move to TLS one at a time. A URL with TLS never falls back to plaintext.
     if (tls.is_some() || server.borrow().local.knows_members())
-        && matches!(&result, Err(ConnectError::Refused(text)) if text.starts_with(TLS_REQUIRED))
+        && matches!(&result, Err(ConnectError::TlsRequired(_)))
     {
         let upgraded = Box::pin(shake_hands(server, to, (Scheme::Tls, address), purpose)).await;
         // For a server without a certificate, the first refusal has the better advice.
@@ -273,6 +274,9 @@ async fn shake_hands(
             if epoch.is_rolled_back_from(seen.into()) =>
         {
             Err(ConnectError::RolledBack(text))
+        }
+        Answer::Refused(refused) if refused.requires_tls() => {
+            Err(ConnectError::TlsRequired(refused.text))
         }
         Answer::Refused(refused) => {
             if let (RefusedReason::Cluster, Some(id)) = (&refused.reason, id) {

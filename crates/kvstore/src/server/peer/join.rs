@@ -137,7 +137,10 @@ async fn announce_once(server: &SharedServer, address: &str) -> Option<String> {
         match dial::connect(server, None, address, Purpose::Raft).await {
             Ok(handshaken) => handshaken,
             Err(
-                ConnectError::Refused(why) | ConnectError::RolledBack(why) | ConnectError::Tls(why),
+                ConnectError::Refused(why)
+                | ConnectError::TlsRequired(why)
+                | ConnectError::RolledBack(why)
+                | ConnectError::Tls(why),
             ) => return Some(why),
             Err(ConnectError::NobodyListens) => {
                 return Some("nothing is listening at that address; retrying".into());

@@ -113,6 +113,7 @@ async fn run(server: SharedServer, connection: Rc<PeerConnection>) {
             Ok(_)
                 | Err(ConnectError::Refused(_)
                     | ConnectError::RolledBack(_)
+                    | ConnectError::TlsRequired(_)
                     | ConnectError::Tls(_))
         );
         let end = match result {
@@ -198,6 +199,7 @@ fn report_refusal(server: &SharedServer, connection: &PeerConnection, error: &Co
     let reason = match error {
         ConnectError::Refused(reason)
         | ConnectError::RolledBack(reason)
+        | ConnectError::TlsRequired(reason)
         | ConnectError::Tls(reason) => reason,
         _ => return,
     };

@@ -28,7 +28,7 @@ use super::member_reports::{
 use super::relocation::{Listing, Relocation};
 use super::{Peers, server_addresses};
 use crate::client::{
-    Endpoint, Security, ServerCondition, ServerStatus, Settings, Transport, access_error,
+    Cause, Endpoint, Security, ServerCondition, ServerStatus, Settings, Transport,
 };
 use crate::config::FullConfig;
 use crate::server::error::ServeError;
@@ -95,7 +95,9 @@ async fn search(server: &SharedServer) -> Result<(), ServeError> {
     let status = client.cluster_status().await;
     let clients_at_addr = server.borrow().settings.config.node.clients_at_addr;
     let is_denied = |server: &ServerStatus| match &server.report {
-        Err(ServerCondition::Refused(text)) => !clients_at_addr || access_error(text).is_some(),
+        Err(ServerCondition::Refused(cause)) => {
+            !clients_at_addr || matches!(cause, Cause::Access(_))
+        }
         _ => false,
     };
     server.borrow_mut().relocation.is_denied = status.servers.iter().any(is_denied);

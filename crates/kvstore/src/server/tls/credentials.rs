@@ -2,7 +2,7 @@
 //! whole, so that no connection uses a mixture of old and new files. Only revocations are added
 //! separately.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::sync::Arc;
 
@@ -20,7 +20,7 @@ use super::peer_names::{PeerNames, PeerVerifier};
 use crate::clock::{unix_now, unix_time};
 use crate::config::{TlsProtocol, TlsVersion};
 use crate::tls::{
-    CLIENT_PROTOCOL, CertificateInfo, FileError, Identity, PEER_PROTOCOL, bundle_expiry,
+    CLIENT_PROTOCOL, CertificateInfo, Fault, FileError, Identity, PEER_PROTOCOL, bundle_expiry,
     client_bundle_problem, provider, valid_from,
 };
 use crate::wire::tls::{CertificateExpiry, CertificateUse};
@@ -158,8 +158,8 @@ pub(crate) struct Credentials {
     pub(crate) world_readable_keys: BTreeSet<PathBuf>,
     /// Why peers with the same CAs would reject this server's certificate.
     pub(crate) peer_problem: Option<rustls::Error>,
-    /// A warning for each CA file for clients that has no usable CA.
-    pub(crate) client_ca_warnings: BTreeSet<String>,
+    /// A warning for each CA file for clients that has no usable CA, with its cause.
+    pub(crate) client_ca_warnings: BTreeMap<String, Fault>,
 }
 
 impl Credentials {
@@ -239,12 +239,15 @@ impl Credentials {
     }
 }
 
-fn client_ca_warnings(paths: &Paths, files: &Files) -> BTreeSet<String> {
+fn client_ca_warnings(paths: &Paths, files: &Files) -> BTreeMap<String, Fault> {
     let warning = |profile: &ProfilePaths| {
         let path = profile.ca.as_ref()?;
-        let problem = client_bundle_problem(&files.get(path).ok()?.certificates().ok()?)?;
+        let (subject, fault) = client_bundle_problem(&files.get(path).ok()?.certificates().ok()?)?;
         let path = path.display();
-        Some(format!("clients are rejected unless {path} lists their own certificate: {problem}"))
+        let text = format!(
+            "clients are rejected unless {path} lists their own certificate: {subject:?} {fault}"
+        );
+        Some((text, fault))
     };
     [&paths.client, &paths.http].into_iter().flatten().filter_map(warning).collect()
 }

@@ -16,7 +16,7 @@ use crate::server::long_revision_warning;
 use crate::server::peer::Peers;
 use crate::server::state::Server;
 use crate::server::value_repair;
-use crate::wire::response::oversized_revision_prefix;
+use crate::wire::texts::{self, CHECK_THE_NETWORK};
 
 /// The longest warning in a status.
 const TEXT_BYTES_MAX: usize = 1024;
@@ -104,7 +104,7 @@ fn oversized_revision(local: &LocalMember, config: HistoryConfig) -> Option<Stri
     Some(format!(
         "{} (`[history] size` is {} KiB). After {grace:?} for watchers to read it, the values \
          that it deleted or replaced and all earlier revisions become unreadable",
-        oversized_revision_prefix(revision),
+        texts::oversized_revision(revision),
         bytes_max >> 10
     ))
 }
@@ -174,8 +174,7 @@ fn unreachable_voters_warning(local: &LocalMember, peers: &Peers) -> Option<Stri
         return None;
     }
     Some(format!(
-        "no leader, and no messages from {}; check that the servers can reach each other at \
-         these addresses",
+        "no leader, and no messages from {}; {CHECK_THE_NETWORK} at these addresses",
         unheard.join(", ")
     ))
 }

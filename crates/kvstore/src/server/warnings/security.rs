@@ -11,7 +11,7 @@ use crate::config::Transition;
 use crate::server::local::LocalMember;
 use crate::server::state::SharedServer;
 use crate::server::tls::{Credentials, Purpose, ServerTls};
-use crate::tls::{Remote, explain_tls, valid_from};
+use crate::tls::{ChainError, Fault, Remote, explain_tls, valid_from};
 use crate::wire::tls::CertificateExpiry;
 
 const DAY_SECONDS: i64 = 24 * 60 * 60;
@@ -105,7 +105,19 @@ impl Credentials {
         expiries
             .map(|text| ("certificate-expiry", text))
             .chain(peer_warning(self).map(|text| ("peer-certificate", text)))
-            .chain(self.client_ca_warnings.iter().map(|text| ("client-ca", text.clone())))
+            .chain(self.client_ca_warnings.keys().map(|text| ("client-ca", text.clone())))
+    }
+
+    /// The first of those warnings whose cause is the size of an RSA key.
+    pub(in crate::server) fn key_size_warning(&self) -> Option<String> {
+        let is_key_size = |fault: &Fault| matches!(fault, Fault::RsaKeySize { .. });
+        if let Some(rustls::Error::InvalidCertificate(error)) = &self.peer_problem
+            && ChainError::of(error).is_some_and(|error| is_key_size(&error.fault))
+        {
+            return peer_warning(self);
+        }
+        let mut warnings = self.client_ca_warnings.iter();
+        warnings.find(|(_, fault)| is_key_size(fault)).map(|(text, _)| text.clone())
     }
 }
 

@@ -3,8 +3,10 @@
 
 use super::report::ServerRole;
 use crate::store::FeatureLevel;
+use crate::store::auth::AuthError;
 use crate::store::codec::{self, DecodeError};
-use crate::wire::frame::{Kind, Message};
+use crate::wire::auth::AuthFailure;
+use crate::wire::frame::{self, FRAME_BYTES_MAX, FrameError, Kind, Message};
 use bytes::{Bytes, BytesMut};
 use serde::{Deserialize, Serialize};
 use std::fmt;
@@ -59,6 +61,20 @@ pub enum ErrorCode {
     /// The server that is to become a member is not known to the leader: it must run, and wait to
     /// be taken in. Trying again helps once it does.
     NotAnnounced,
+    /// The caller may not make the request, or users and roles cannot be changed as requested.
+    /// Such an error is sent as an [`AuthFailure`], so this code has no encoding.
+    #[serde(skip)]
+    Auth(AuthError),
+}
+
+impl ErrorCode {
+    /// The cause, if the server has not accepted the user or has denied the request.
+    pub fn access_error(self) -> Option<AuthError> {
+        let ErrorCode::Auth(error) = self else { return None };
+        // A retry is denied only after an earlier attempt, which may have been applied.
+        let is_denied = error.is_denied() && error != AuthError::RetryDenied;
+        (is_denied || error.is_unauthenticated()).then_some(error)
+    }
 }
 
 /// Whether a request that ended with an error can have had an effect.
@@ -97,6 +113,18 @@ impl fmt::Display for LeaderHint {
 }
 
 impl ErrorReply {
+    /// Appends the error as a frame.
+    ///
+    /// # Errors
+    /// The frame would be longer than frames may be.
+    pub fn encode(&self, out: &mut BytesMut, request_id: u64) -> Result<(), FrameError> {
+        let ErrorCode::Auth(error) = self.code else {
+            return frame::encode(out, request_id, self, FRAME_BYTES_MAX);
+        };
+        let failure = AuthFailure { error, outcome: self.outcome };
+        frame::encode(out, request_id, &failure, FRAME_BYTES_MAX)
+    }
+
     /// An error that ended the request before it could have an effect.
     pub fn nothing_happened(code: ErrorCode, text: impl Into<String>) -> ErrorReply {
         let outcome = RequestOutcome::NothingHappened;
@@ -139,6 +167,13 @@ impl ErrorReply {
         };
         let outcome = RequestOutcome::NothingHappened;
         ErrorReply { code: ErrorCode::NoLeader, outcome, server: Some(server), leader, text }
+    }
+}
+
+impl From<AuthFailure> for ErrorReply {
+    fn from(AuthFailure { error, outcome }: AuthFailure) -> ErrorReply {
+        let reply = ErrorReply::nothing_happened(ErrorCode::Auth(error), error.to_string());
+        ErrorReply { outcome, ..reply }
     }
 }
 

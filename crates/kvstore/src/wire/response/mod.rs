@@ -12,13 +12,13 @@ pub use read::{
     ChunkEnd, ChunkProgress, Entry, Found, KeysChunk, SCAN_CHUNK_BYTES_MAX, ScanChunk, ScanContent,
     Value, encode_scan_chunk, encode_scan_count, encode_scan_steps, encode_value,
 };
-pub(crate) use report::oversized_revision_prefix;
 pub use report::{
     EntryKind, Feed, LogEntries, LogEntry, Member, MemberKind, Receiving, ServerRole,
     SnapshotProgress, StatusReport,
 };
 
 use super::admin::{Changed, Transferred};
+use super::auth::AuthFailure;
 use super::frame::{self, FRAME_BYTES_MAX, Frame, FrameError, Kind, Message};
 use super::query::StoreAnswer;
 use super::snapshot::SnapshotPart;
@@ -71,6 +71,9 @@ impl Response {
             Kind::SNAPSHOT_PART => SnapshotPart::decode_body(body).map(Response::SnapshotPart),
             Kind::STORE_ANSWER => StoreAnswer::decode_body(body).map(Box::new).map(Response::Store),
             Kind::ERROR => ErrorReply::decode_body(body).map(Response::Error),
+            Kind::AUTH_FAILURE => {
+                AuthFailure::decode_body(body).map(|it| Response::Error(it.into()))
+            }
             Kind(kind) => Err(DecodeError::UnknownKind { kind }),
         }
     }
@@ -90,6 +93,7 @@ impl Response {
             Response::Transferred(_) => Kind::TRANSFERRED,
             Response::SnapshotPart(_) => Kind::SNAPSHOT_PART,
             Response::Store(_) => Kind::STORE_ANSWER,
+            Response::Error(ErrorReply { code: ErrorCode::Auth(_), .. }) => Kind::AUTH_FAILURE,
             Response::Error(_) => Kind::ERROR,
         }
     }
@@ -120,7 +124,7 @@ impl Response {
             }
             Response::SnapshotPart(message) => message.encode(out, request_id),
             Response::Store(message) => frame::encode(out, request_id, &**message, FRAME_BYTES_MAX),
-            Response::Error(message) => frame::encode(out, request_id, message, FRAME_BYTES_MAX),
+            Response::Error(message) => message.encode(out, request_id),
         }
     }
 }

@@ -228,23 +228,18 @@ pub fn encode_scan_steps<'e>(
     Ok(progress)
 }
 
-/// Appends a chunk whose entries the caller has selected, for a client of this level.
+/// Appends a [`KeysChunk`] whose entries the caller has selected.
 #[cfg(feature = "server")]
 pub(crate) fn encode_scan_entries<'e>(
     out: &mut BytesMut,
     request_id: u64,
-    (revision, end, client_level): (Revision, ChunkEnd, FeatureLevel),
+    (revision, end): (Revision, ChunkEnd),
     entries: impl Iterator<Item = EntryRef<'e>>,
 ) -> Result<(), FrameError> {
-    let with_leases = client_level >= FeatureLevel::LEASES;
-    let kind = if with_leases { Kind::KEYS_CHUNK } else { Kind::SCAN_CHUNK };
-    frame::encode_with(out, kind, request_id, RESPONSE_FRAME_BYTES_MAX, |out| {
+    frame::encode_with(out, Kind::KEYS_CHUNK, request_id, RESPONSE_FRAME_BYTES_MAX, |out| {
         codec::append(out, &ChunkHead { end, revision, count: None });
         for EntryRef { key, value, state, lease } in entries {
-            codec::append(out, &EntryBody { state, key: Raw(key), value: Raw(value) });
-            if with_leases {
-                codec::append(out, &lease);
-            }
+            codec::append(out, &(EntryBody { state, key: Raw(key), value: Raw(value) }, lease));
         }
     })
 }

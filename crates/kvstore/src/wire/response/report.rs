@@ -252,8 +252,3 @@ impl Message for LogEntries {
         codec::exact("LogEntries", body)
     }
 }
-
-/// How the warning begins that a revision does not fit into the history. Clients look for it.
-pub(crate) fn oversized_revision_prefix(revision: Revision) -> String {
-    format!("revision {revision} is too large to stay in the history")
-}

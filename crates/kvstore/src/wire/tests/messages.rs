@@ -398,3 +398,23 @@ fn a_follower_says_sorry() {
         "Sorry, I am not the leader. I have heard from none yet."
     );
 }
+
+#[test]
+fn an_auth_error_keeps_its_type_whatever_its_text() {
+    let error = crate::AuthError::InvalidLogin;
+    let mut out = BytesMut::new();
+    ErrorReply::unknown(ErrorCode::Auth(error), "other words").encode(&mut out, 1).unwrap();
+    let frame = frame::decode(&mut out, FRAME_BYTES_MAX).unwrap().unwrap();
+    let expected = ErrorReply::unknown(ErrorCode::Auth(error), error.to_string());
+    assert_eq!(Response::decode(&frame), Ok(Response::Error(expected)));
+}
+
+#[test]
+fn the_texts_of_protocol_version_7_are_recognized() {
+    let text = "this server requires TLS, and the connection is plaintext; use a kvctl with TLS";
+    assert!(Refused::new(RefusedReason::Identity, text).requires_tls());
+    let warning = "no messages from s2; check that the servers can reach each other at these";
+    assert!(texts::is_network_advice(warning));
+    let beginning = texts::oversized_revision(Revision(7));
+    assert_eq!(beginning, "revision 7 is too large to stay in the history");
+}

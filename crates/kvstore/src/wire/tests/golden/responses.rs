@@ -175,22 +175,25 @@ fn outcomes() -> Vec<(String, Outcome)> {
 }
 
 fn errors() -> Vec<(String, ErrorReply)> {
-    let codes = units!(ErrorCode {
-        "not-leader" NotLeader,
-        "no-leader" NoLeader,
-        "overloaded" Overloaded,
-        "too-large" TooLarge,
-        "invalid" Invalid,
-        "timeout" Timeout,
-        "session-expired" SessionExpired,
-        "shutting-down" ShuttingDown,
-        "no-space" NoSpace,
-        "not-ready" NotReady,
-        "unknown-kind" UnknownKind,
-        "internal" Internal,
-        "busy" Busy,
-        "not-announced" NotAnnounced,
+    let mut codes = every!(ErrorCode {
+        "not-leader" ErrorCode::NotLeader => ErrorCode::NotLeader,
+        "no-leader" ErrorCode::NoLeader => ErrorCode::NoLeader,
+        "overloaded" ErrorCode::Overloaded => ErrorCode::Overloaded,
+        "too-large" ErrorCode::TooLarge => ErrorCode::TooLarge,
+        "invalid" ErrorCode::Invalid => ErrorCode::Invalid,
+        "timeout" ErrorCode::Timeout => ErrorCode::Timeout,
+        "session-expired" ErrorCode::SessionExpired => ErrorCode::SessionExpired,
+        "shutting-down" ErrorCode::ShuttingDown => ErrorCode::ShuttingDown,
+        "no-space" ErrorCode::NoSpace => ErrorCode::NoSpace,
+        "not-ready" ErrorCode::NotReady => ErrorCode::NotReady,
+        "unknown-kind" ErrorCode::UnknownKind => ErrorCode::UnknownKind,
+        "internal" ErrorCode::Internal => ErrorCode::Internal,
+        "busy" ErrorCode::Busy => ErrorCode::Busy,
+        "not-announced" ErrorCode::NotAnnounced => ErrorCode::NotAnnounced,
+        "auth" ErrorCode::Auth(_) => ErrorCode::Auth(crate::AuthError::LoginRequired),
     });
+    // It is sent as an `AuthFailure`, which has examples of its own.
+    codes.retain(|(_, code)| !matches!(code, ErrorCode::Auth(_)));
     let outcomes =
         units!(RequestOutcome { "nothing-happened" NothingHappened, "unknown" Unknown, });
     let codes = codes
