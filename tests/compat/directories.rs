@@ -84,4 +84,6 @@ kept! {
     a_member_that_was_taken_over_at_a_held_level_continues "held-taken-over"
     an_archive_of_a_held_level_can_be_restored_and_continued "held-archive"
     a_member_whose_fence_is_a_socket_continues "socket-fence"
+    three_members_continue "cluster"
+    three_members_of_a_held_level_continue "held-cluster"
 }

@@ -3,5 +3,6 @@
 mod contents;
 mod directories;
 mod offered;
+mod stopped_clusters;
 
 const KVCTL: &str = env!("CARGO_BIN_EXE_kvctl-under-test");

@@ -38,7 +38,7 @@ pub struct Sample {
 }
 
 /// Everything that a release keeps.
-pub const SAMPLES: [Sample; 31] = [
+pub const SAMPLES: [Sample; 33] = [
     Sample { name: "alone", servers: (1, 1), make: alone },
     Sample { name: "compacted", servers: (1, 1), make: compacted },
     Sample { name: "joined", servers: (3, 4), make: joined },
@@ -70,6 +70,8 @@ pub const SAMPLES: [Sample; 31] = [
     Sample { name: "held-taken-over", servers: (1, 1), make: files::held_taken_over },
     Sample { name: "held-archive", servers: (1, 1), make: files::held_archive },
     Sample { name: "socket-fence", servers: (1, 1), make: files::socket_fence },
+    Sample { name: "cluster", servers: (3, 3), make: files::three_members },
+    Sample { name: "held-cluster", servers: (3, 3), make: files::three_held_members },
 ];
 
 /// Keeps what a program writes in `tests/compat`, under the name of its commit: what has this name,

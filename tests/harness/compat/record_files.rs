@@ -46,6 +46,26 @@ pub(super) fn value_files(_: &str, cluster: &mut Cluster) -> String {
     )
 }
 
+/// Three members that were killed. The last one has missed the latest write.
+pub(super) fn three_members(_: &str, cluster: &mut Cluster) -> String {
+    cluster.start_all();
+    cluster.leader();
+    ok(cluster, "set ana 4");
+    ok(cluster, "set leased 1 --ttl 10000h");
+    cluster.wait_until_level(LIMIT);
+    cluster.server_mut("s3").kill();
+    ok(cluster, "set ana 5");
+    cluster.wait_until_level(LIMIT);
+    cluster.kill_all();
+    format!("{}start s1 s2 s3\nrun show -o json\nrun set after 1 -o json\n", look("s3"))
+}
+
+/// The same at level 4.
+pub(super) fn three_held_members(program: &str, cluster: &mut Cluster) -> String {
+    cluster.server_mut("s1").hold_level(Some(4));
+    three_members(program, cluster)
+}
+
 /// The directory of etcd 3.4 after a takeover, with the fence and with etcd's own files.
 pub(super) fn taken_over(_: &str, cluster: &mut Cluster) -> String {
     take_over(cluster, "member/snap", None)
