@@ -34,6 +34,12 @@ pub(crate) fn trials() -> Vec<Trial> {
             mount,
             keeps_the_history,
         ),
+        trial("full_disk::deletes_of_30_megabytes_end_the_refusal_of_writes", mount, || {
+            resumes_after_deleting(150)
+        }),
+        trial("full_disk::deletes_of_a_small_store_end_the_refusal_of_writes", mount, || {
+            resumes_after_deleting(15)
+        }),
         trial(
             "full_disk::the_procedure_of_the_runbook_frees_full_disks",
             mount,
@@ -181,6 +187,33 @@ fn keeps_the_history() {
     cluster.kvctl(&["del", "--prefix", "key-"]).expect_code(0);
     mounts.iter().for_each(Mount::clear);
     eventually(&format!("writes after {written} keys"), LIMIT, || set_works(&cluster));
+}
+
+/// A single server with the default settings, on a disk that stays filled by another program.
+fn resumes_after_deleting(value_count: usize) {
+    let mut cluster = Cluster::with(KVCTL, &Settings { servers: 1, ..Settings::default() });
+    let mount = Mount::of_size(cluster.server("s1").data(), "300m");
+    cluster.start_all();
+    cluster.wait_until_level(LIMIT);
+    for (key, value) in [("key", "one"), ("key", "two"), ("tiny", "abc")] {
+        cluster.kvctl(&["set", key, value]).expect_code(0);
+    }
+    for number in 0..value_count {
+        let key = format!("old/{number}");
+        cluster.kvctl_with_input(&["set", &key, "-"], &value(number)).expect_code(0);
+    }
+    mount.fill();
+    fill_with_keys(&cluster, "old/more-");
+    cluster.kvctl(&["del", "tiny"]).expect_code(0);
+    // No event marks that the leader has decided against a compaction. It decides after 2 seconds.
+    std::thread::sleep(Duration::from_secs(4));
+    assert_eq!(cluster.kvctl(&["get", "key", "--rev", "2"]).expect_code(0).stdout, "one\n");
+
+    cluster.kvctl(&["del", "--prefix", "old/", "--yes"]).expect_code(0);
+    eventually("writes to resume", LIMIT, || set_works(&cluster));
+    cluster.kill_all();
+    cluster.start_all();
+    assert_eq!(cluster.kvctl(&["get", "key", "--timeout", "60s"]).expect_code(0).stdout, "two\n");
 }
 
 fn follow_the_runbook() {

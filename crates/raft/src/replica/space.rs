@@ -191,16 +191,17 @@ impl<M: StateMachine> Replica<M> {
     /// An estimate of how much the state must shrink to make a difference on a full disk.
     #[must_use]
     pub fn bytes_worth_freeing(&self) -> u64 {
-        let space = &self.snapshots.space;
-        let for_snapshots = match space.seen {
-            // A smaller state shrinks the current snapshot and both of the next ones.
+        let (space, least) = (&self.snapshots.space, self.log.segment_bytes() / 16);
+        let worth = match space.seen {
+            // A smaller state shrinks the current snapshot and both of the next ones. A quarter of
+            // those makes a difference even if the whole state is small.
             Some(DiskSpace { free, shortage: Some(SpaceShortage::Snapshot { bytes }) }) => {
-                bytes.saturating_sub(free) / 3
+                (bytes.saturating_sub(free) / 3).max(least.min(bytes / 4))
             }
-            _ => 0,
+            _ => least,
         };
         // A smaller state needs both less space and a smaller margin.
-        (space.missing_bytes / 2).max(for_snapshots).max(self.log.segment_bytes() / 16)
+        worth.max(space.missing_bytes / 2)
     }
 
     /// What the next snapshot may take, in bytes. A state can grow by more than its commands take
