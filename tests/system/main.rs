@@ -10,6 +10,7 @@ mod power_loss;
 mod stalls;
 mod system_calls;
 mod takeover;
+mod unmounted;
 
 fn main() -> std::process::ExitCode {
     let suites = [
@@ -22,6 +23,7 @@ fn main() -> std::process::ExitCode {
         daemon::trials(),
         system_calls::trials(),
         takeover::trials(),
+        unmounted::trials(),
     ];
     verify::trials::run(suites.into_iter().flatten().collect())
 }

@@ -53,6 +53,7 @@ mod log_owner;
 mod loop_timer;
 mod member_changes;
 mod meter;
+mod mounts;
 mod net;
 mod options;
 mod peer;

@@ -11,7 +11,8 @@ use raft::storage::{DataDir, LogIo, LogOptions, Preallocation, SnapshotOptions, 
 use tokio::sync::Notify;
 
 use super::error::ServeError;
-use super::layout::{Layout, Prepared};
+use super::layout::{Layout, Prepared, has_state};
+use super::mounts;
 use super::options::{Exposure, Launch};
 use super::text::shell_word;
 use super::warnings::insecure;
@@ -211,8 +212,19 @@ impl Settings {
         format!("kvctl recover --data {}", shell_word(&self.data_path().to_string_lossy()))
     }
 
+    /// A server without data could otherwise replace its cluster with an empty one.
+    fn refuse_unmounted(&self) -> Result<(), ServeError> {
+        let is_empty =
+            self.layout.locate(&self.data).is_ok_and(|it| !has_state(&it).unwrap_or(true));
+        let directories = [Some(self.data.clone()), self.wal_dir()].into_iter().flatten();
+        directories.filter(|_| is_empty && !self.is_temporary).try_for_each(|path| {
+            mounts::refuse_unmounted(&path).map_err(|source| ServeError::Data { path, source })
+        })
+    }
+
     /// Opens and locks the data directory, or makes a new one.
     pub(super) fn open_data_dir(&mut self) -> Result<DataDir, ServeError> {
+        self.refuse_unmounted()?;
         let Prepared { state, warning } = self.layout.prepare(&self.data)?;
         self.state = state;
         warning.into_iter().for_each(|text| self.add_warning("data-directory", text));

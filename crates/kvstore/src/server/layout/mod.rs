@@ -152,7 +152,7 @@ fn is_member_state(directory: &Path) -> bool {
 
 /// Whether a server has used this very directory. Any remains count, because a server that has lost
 /// some of its files must report that, and not start empty in the other layout.
-fn has_state(directory: &Path) -> io::Result<bool> {
+pub(super) fn has_state(directory: &Path) -> io::Result<bool> {
     let is_evidence = |name: &str| {
         matches!(name, "identity" | "founding" | "boots" | "restoring" | "lost-history")
             || is_numbered(name, "recovered-")
