@@ -150,8 +150,7 @@ impl EventLoop {
         let deadline = self.service.next_deadline().map_or(deadline, |it| it.min(deadline));
         server.meter.on_queued_writes(now, self.service.queued_writes());
         if let Some(slow) = server.recorder.take_slow_request() {
-            let shows_keys = server.local.store().is_some_and(|it| !it.auth().is_enabled())
-                && server.local.has_current_auth();
+            let shows_keys = server.local.may_log_keys();
             server.events.log(server.meter.slow_request_record(slow, shows_keys));
         }
         server.check_leader_silence();
@@ -194,6 +193,7 @@ impl EventLoop {
         let snapshot_events = driver.take_snapshot_events();
         let write_deferred = driver.replica().write_deferred();
         let write_time = driver.replica_mut().take_write_time();
+        running.after_turn();
         let is_short = !lacked_space && running.node().lacks_space();
         let resumed = server.failover.observe(&events, server.settings.tick, running.node());
         *now = server.local.started.elapsed();

@@ -118,7 +118,8 @@ impl Host for Server {
             }
             Inspection::Details => {
                 let mut report = self.detail_report();
-                if !report.damaged_keys.is_empty() && !self.local.has_current_auth() {
+                if !report.damaged_keys.is_empty() && self.local.check_auth_is_caught_up().is_err()
+                {
                     report.damaged_keys.clear();
                 }
                 Report::Details(Box::new(report))

@@ -13,9 +13,10 @@ use tokio::time::Instant;
 use super::error::ServeError;
 use super::replica::RunningReplica;
 use super::settings::Settings;
+use super::unapplied_auth::not_caught_up;
 use crate::comparison::Comparison;
 use crate::peer_identity::LocalServer;
-use crate::service::Machine;
+use crate::service::{Machine, ServiceError};
 use crate::store::{FeatureLevel, Store};
 
 /// The stage of a server between its start and its shutdown.
@@ -158,10 +159,15 @@ impl LocalMember {
         self.replica()?.machine().map(Machine::store)
     }
 
-    /// Whether the store has the latest users and roles of the log. After a restart it may not, and
-    /// could then allow what the cluster forbids.
-    pub(super) fn has_current_auth(&mut self) -> bool {
-        self.running_mut().is_some_and(|running| running.check_auth_is_current().is_ok())
+    /// Fails while the store may allow what the cluster forbids, as after a restart.
+    pub(super) fn check_auth_is_caught_up(&mut self) -> Result<(), ServiceError> {
+        self.running_mut().ok_or_else(not_caught_up)?.check_auth_is_caught_up()
+    }
+
+    /// Whether the server's log may name keys. It has no access control, so auth must be disabled.
+    pub(super) fn may_log_keys(&mut self) -> bool {
+        self.store().is_some_and(|store| !store.auth().is_enabled())
+            && self.check_auth_is_caught_up().is_ok()
     }
 
     /// The level of the cluster, as far as this server has applied the log.

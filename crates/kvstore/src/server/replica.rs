@@ -143,6 +143,15 @@ impl RunningReplica {
         self.unapplied_auth.check(self.driver.replica_mut())
     }
 
+    /// The same for the changes that the cluster had committed when this server started.
+    pub(super) fn check_auth_is_caught_up(&mut self) -> Result<(), ServiceError> {
+        self.unapplied_auth.check_caught_up(self.driver.replica_mut())
+    }
+
+    pub(super) fn after_turn(&mut self) {
+        self.unapplied_auth.observe(self.driver.replica());
+    }
+
     /// Closes the log, and then unlocks the directory.
     pub(super) fn close(self) -> Result<(), Fatal> {
         self.driver.stop().close()?;

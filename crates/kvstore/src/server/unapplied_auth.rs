@@ -1,8 +1,8 @@
-//! After a restart, a store is as old as its snapshot until the server learns what is committed. It
-//! may then allow what later entries of the log forbid. Only `kvctl log` and `kvctl top` show keys
-//! in that state, so they first look for such entries.
+//! After a restart, a store is as old as its snapshot until the server learns what is committed,
+//! and the store of a new member is empty. It may then allow what later entries of the log forbid.
+//! Reports and log lines can name keys in that state, so they first look for such entries.
 
-use raft::node::{EntryKind, Index, Term};
+use raft::node::{EntryKind, Index, RoleName, Term};
 use raft::replica::Replica;
 
 use crate::service::{ErrorKind, Machine, ServiceError};
@@ -19,14 +19,42 @@ pub(super) struct UnappliedAuth {
     clear_through: Index,
     /// The term of that entry. If it changes, a leader has replaced entries.
     term: Option<Term>,
+    /// The cluster's commit index when this server first learned it after its start.
+    first_commit: Option<Index>,
 }
 
 impl UnappliedAuth {
+    /// Call this after each turn.
+    pub(super) fn observe(&mut self, replica: &Replica<Machine>) {
+        let (node, announced) = (replica.node(), replica.announced_commit());
+        // A leader's commit index is not current until it has committed an entry of its term.
+        if self.first_commit.is_none()
+            && (announced > Index(0) || node.role() == RoleName::Leader)
+            && node.term_at(node.commit()) == Some(node.term())
+        {
+            self.first_commit = Some(announced.max(node.commit()));
+        }
+    }
+
+    /// Succeeds if the store has every change of users and roles from before this server's start,
+    /// including those that its own log lacked.
+    pub(super) fn check_caught_up(
+        &mut self,
+        replica: &mut Replica<Machine>,
+    ) -> Result<(), ServiceError> {
+        let node = replica.node();
+        let commit =
+            self.first_commit.filter(|it| *it <= node.durable()).ok_or_else(not_caught_up)?;
+        // With auth, later unapplied entries are mostly logins, which must not block a report.
+        let has_auth = replica.machine().is_some_and(|it| it.store().auth().is_enabled());
+        if has_auth && commit <= node.applied() { Ok(()) } else { self.check(replica) }
+    }
+
     /// Succeeds if no entry of the log changes the store's users and roles.
     pub(super) fn check(&mut self, replica: &mut Replica<Machine>) -> Result<(), ServiceError> {
         let end = replica.status().durable;
         if replica.node().term_at(self.clear_through) != self.term {
-            *self = UnappliedAuth::default();
+            (self.clear_through, self.term) = (Index(0), None);
         }
         self.clear_through = self.clear_through.max(replica.node().applied());
         if self.clear_through >= end {
@@ -50,6 +78,12 @@ impl UnappliedAuth {
         }
         Ok(())
     }
+}
+
+pub(super) fn not_caught_up() -> ServiceError {
+    let message = "this server has not caught up with a leader since its start, so it cannot check \
+                   permissions yet; wait, or use another server";
+    ServiceError::not_applied(ErrorKind::NotReady, message)
 }
 
 fn changes_auth(command: &[u8]) -> bool {

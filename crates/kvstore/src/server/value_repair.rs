@@ -85,9 +85,8 @@ pub(super) async fn repair(server: SharedServer) {
     }
 }
 
-/// With authentication, the server logs no keys, because the log has no access control per key.
 fn names_for_log(local: &mut LocalMember, versions: &[&Record]) -> String {
-    if local.store().is_none_or(|store| store.auth().is_enabled()) || !local.has_current_auth() {
+    if !local.may_log_keys() {
         return "`kvctl status` shows their keys to users who may read them".to_owned();
     }
     let labels = versions.iter().take(LOGGED_KEYS_MAX).map(|version| version.label());

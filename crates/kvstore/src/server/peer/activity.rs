@@ -12,14 +12,7 @@ use crate::wire::server_report::ReportMessage;
 
 impl Server {
     pub(crate) fn activity(&mut self, reports: PeerReports) -> Result<Report, ServiceError> {
-        // The caller was checked against the store. Once the store is current and has auth enabled,
-        // unapplied entries are mostly logins, which must not block this report.
-        let has_auth = self.local.store().is_some_and(|store| store.auth().is_enabled());
-        if let Some(running) = self.local.running_mut()
-            && (!has_auth || running.unconfirmed_through().is_some())
-        {
-            running.check_auth_is_current()?;
-        }
+        self.local.check_auth_is_caught_up()?;
         let members = self.local.node().map(|node| node.configuration().members());
         let mut others = Vec::from_iter(members.into_iter().flatten());
         others.retain(|member| *member != self.local.me);
