@@ -47,7 +47,7 @@ pub(super) fn new_name() -> io::Result<String> {
 }
 
 /// The directory that has the log of the state in `data`, or `None` if there is no member yet.
-pub(super) fn active_directory(data: &Path) -> Result<Option<PathBuf>, ServeError> {
+fn active_directory(data: &Path) -> Result<Option<PathBuf>, ServeError> {
     let failed = |source| ServeError::Data { path: data.to_owned(), source };
     let report = DataDirReport::read(&*ReadOnlyDisk::open(data).map_err(failed)?)?;
     Ok(report.and_then(|it| it.identity).map(|identity| match identity.recovery {

@@ -14,19 +14,23 @@ use std::os::unix::ffi::{OsStrExt, OsStringExt};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
-use super::log_directory::{LOG, PREFIX, active_directory, copy_files, new_name, relink, sync};
+use raft::storage::recovered_directory;
+use wal::{Lock, ReadOnlyDisk};
+
+use super::log_directory::{LOG, PREFIX, copy_files, new_name, relink, sync};
 
 /// Fails if the log of the state in `data` belongs to another directory.
 ///
 /// # Errors
 /// It does, or its owner cannot be read.
 pub fn refuse_shared_log(data: &Path) -> io::Result<()> {
-    SharedLog::of(data).map_or(Ok(()), |log| log.is_owned().map(drop))
+    SharedLog::of(data)?.map_or(Ok(()), |log| log.is_owned().map(drop))
 }
 
 /// The same, and makes the log that of `data`. Returns a warning if it has copied the log.
-pub(super) fn claim(data: &Path) -> io::Result<Option<String>> {
-    let Some(mut log) = SharedLog::of(data) else { return Ok(None) };
+/// The caller must hold the lock of `data`, or it could replace the log of a running server.
+pub(super) fn claim(data: &Path, _: &Lock) -> io::Result<Option<String>> {
+    let Some(mut log) = SharedLog::of(data)? else { return Ok(None) };
     let (is_owned, mut warning) = (log.is_owned()?, None);
     if log.is_older_than_link() {
         let copy = log.target.with_file_name(new_name()?);
@@ -58,10 +62,17 @@ struct SharedLog {
 
 impl SharedLog {
     /// Returns `None` also if the log is missing, which opening it reports.
-    fn of(data: &Path) -> Option<SharedLog> {
-        let inner = fs::read_dir(data).ok()?.flatten().map(|entry| entry.path());
-        inner.chain([data.to_owned()]).find(|it| it.join(LOG).is_symlink())?;
-        let directory = active_directory(data).ok()?.unwrap_or(data.to_owned());
+    fn of(data: &Path) -> io::Result<Option<SharedLog>> {
+        let inner = fs::read_dir(data).into_iter().flatten().flatten().map(|entry| entry.path());
+        if !inner.chain([data.to_owned()]).any(|it| it.join(LOG).is_symlink()) {
+            return Ok(None);
+        }
+        let recovered =
+            recovered_directory(&*ReadOnlyDisk::open(data)?).map_err(io::Error::other)?;
+        Ok(SharedLog::in_directory(&data.join(recovered.unwrap_or_default())))
+    }
+
+    fn in_directory(directory: &Path) -> Option<SharedLog> {
         let link = directory.canonicalize().ok()?.join(LOG);
         let target = link.canonicalize().ok()?;
         let is_placed = target.file_name()?.as_bytes().starts_with(PREFIX.as_bytes());

@@ -7,7 +7,9 @@ use std::time::Duration;
 
 use raft::bootstrap::ServerAddr;
 use raft::node::{Config as NodeConfig, Incarnation, InvalidNodeId, NodeId};
-use raft::storage::{DataDir, LogIo, LogOptions, Preallocation, SnapshotOptions, Waker};
+use raft::storage::{
+    DataDir, LogIo, LogOptions, Preallocation, SnapshotOptions, Waker, lock_data_dir,
+};
 use tokio::sync::Notify;
 
 use super::error::ServeError;
@@ -234,7 +236,8 @@ impl Settings {
         if let Some(directory) = &self.wal_dir() {
             super::log_directory::place(&*disk, &self.state, directory)?;
         }
-        let copied = super::log_owner::claim(&self.state).map_err(failed)?;
+        let copied =
+            super::log_owner::claim(&self.state, &lock_data_dir(&*disk)?).map_err(failed)?;
         copied.into_iter().for_each(|text| self.add_warning("data-directory", text));
         let mut drawn = [getrandom::u64()?, getrandom::u64()?].into_iter();
         let name = Some(self.initial_cluster.as_str()).filter(|name| !name.is_empty());

@@ -60,7 +60,10 @@ pub(super) fn read_note(disk: &dyn Disk, name: &str) -> io::Result<Option<io::Re
 }
 
 /// Takes the lock of a server's directory.
-pub(super) fn lock_data_dir(disk: &dyn Disk) -> Result<Lock, DataDirError> {
+///
+/// # Errors
+/// The directory is in use, or the disk failed.
+pub fn lock_data_dir(disk: &dyn Disk) -> Result<Lock, DataDirError> {
     disk.lock(LOCK).map_err(|source| match source.kind() {
         io::ErrorKind::WouldBlock => DataDirError::InUse { path: disk.path(LOCK) },
         _ => DataDirError::Io { path: disk.path(LOCK), source },

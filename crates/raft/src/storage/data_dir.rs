@@ -285,11 +285,25 @@ pub(super) fn replaced_identity(recovery: u32) -> String {
 /// Where everything but lock and identity lies: `None` if beside them, as in every directory that
 /// was never recovered. Where the identity cannot be read, nothing says otherwise.
 pub(super) fn find_active_dir(disk: &dyn Disk) -> Result<Option<Arc<dyn Disk>>, DataDirError> {
-    let io = |path: &str| {
-        let path = disk.path(path);
-        move |source| DataDirError::Io { path, source }
-    };
-    if !IdentityFile::exists(disk).map_err(io(""))? {
+    let Some(name) = recovered_directory(disk)? else { return Ok(None) };
+    match disk.subdirectory(&name) {
+        Ok(active_dir) => Ok(Some(active_dir)),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => {
+            let what = "the identity file refers to this directory, but it is missing".to_string();
+            Err(DataDirError::LostHistory { path: disk.path(&name), what })
+        }
+        Err(source) => Err(DataDirError::Io { path: disk.path(&name), source }),
+    }
+}
+
+/// The name of the subdirectory that has the log and the snapshots, if there was a recovery. It
+/// needs no lock, and reads only the identity.
+///
+/// # Errors
+/// The disk failed, or a newer program wrote the identity.
+pub fn recovered_directory(disk: &dyn Disk) -> Result<Option<String>, DataDirError> {
+    let io = |source| DataDirError::Io { path: disk.path(""), source };
+    if !IdentityFile::exists(disk).map_err(io)? {
         return Ok(None);
     }
     let recovery = match IdentityFile::open(disk) {
@@ -297,18 +311,7 @@ pub(super) fn find_active_dir(disk: &dyn Disk) -> Result<Option<Arc<dyn Disk>>, 
         Err(IdentityError::Damaged { .. }) => 0,
         Err(error) => return Err(error.into()),
     };
-    if recovery == 0 {
-        return Ok(None);
-    }
-    let name = recovery_directory(recovery);
-    match disk.subdirectory(&name) {
-        Ok(active_dir) => Ok(Some(active_dir)),
-        Err(error) if error.kind() == io::ErrorKind::NotFound => {
-            let what = "the identity file refers to this directory, but it is missing".to_string();
-            Err(DataDirError::LostHistory { path: disk.path(&name), what })
-        }
-        Err(source) => Err(io(&name)(source)),
-    }
+    Ok((recovery > 0).then(|| recovery_directory(recovery)))
 }
 
 /// A directory whose log was made to open again without what it lost looks whole, but for a note,

@@ -59,10 +59,11 @@ mod unreadable_segments;
 pub use crate::compat::Home;
 #[doc(hidden)]
 pub use crate::compat::storage::*;
+pub use atomic_file::lock_data_dir;
 #[doc(hidden)]
 pub use attachments::{AddOptions, Attachment, AttachmentId, AttachmentSettings, Attachments};
 pub use damaged::ReadBack;
-pub use data_dir::{DataDir, DataDirError, check_data_loss_marker};
+pub use data_dir::{DataDir, DataDirError, check_data_loss_marker, recovered_directory};
 pub use data_loss_marker::{
     SalvageLogError, read_data_loss_marker, salvage_log, write_data_loss_marker,
 };
