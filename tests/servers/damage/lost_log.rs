@@ -193,11 +193,43 @@ fn a_single_server_whose_log_is_removed_refuses_writes_and_keeps_serving_reads()
 }
 
 #[test]
+fn a_single_server_refuses_writes_without_another_file_that_a_start_needs() {
+    for name in ["identity", "founding", "snapshots"] {
+        let mut cluster = written(1, "");
+        cluster.sh(&format!("mv s1/{name} away")).expect_code(0);
+        cluster
+            .server("s1")
+            .events()
+            .wait_for("the warning", LIMIT, |it| it["kind"] == "log-removed");
+        cluster.sh("kvctl set k-next lost").expect_text(6, "was removed");
+        cluster.sh("kvctl status").expect_text(0, &format!("{name} was removed"));
+        cluster.sh("kvctl snapshot save saved").expect_code(0);
+        cluster.sh(&format!("mv away s1/{name}")).expect_code(0);
+        assert_eq!(cluster.server_mut("s1").stop().0.code(), Some(10));
+        cluster.start("s1");
+        set(&cluster, "k-next");
+        assert_eq!(key_count(&cluster, ""), KEYS + 1);
+    }
+}
+
+#[test]
+fn a_copy_that_links_to_the_log_is_recognized_also_while_it_is_locked() {
+    let elsewhere = tempfile::tempdir().unwrap();
+    let mut cluster = written(1, &format!("dir = {:?}\n", elsewhere.path()));
+    cluster.kill_all();
+    cluster.sh("cp -a s1 copy").expect_code(0);
+    // Another start holds this lock for a moment. A command that continued would find it free.
+    let lock = fs::File::open(cluster.directory().join("copy/LOCK")).unwrap();
+    lock.lock().unwrap();
+    cluster.sh("kvctl wal repair --data copy --yes").expect_text(1, "is a copy of");
+}
+
+#[test]
 fn a_member_whose_data_directory_is_removed_exits() {
-    for is_leader in [true, false] {
+    for (is_leader, part) in [(true, ""), (false, ""), (false, "/identity")] {
         let mut cluster = written(3, "");
         let id = if is_leader { cluster.leader() } else { cluster.follower() };
-        cluster.sh(&format!("mv {id} removed && rm -r removed")).expect_code(0);
+        cluster.sh(&format!("mv {id}{part} removed && rm -r removed")).expect_code(0);
         assert_eq!(cluster.server_mut(&id).wait().code(), Some(10));
         set(&cluster, "k-next");
         assert_eq!(key_count(&cluster, ""), KEYS + 1);

@@ -3,7 +3,7 @@
 use std::fs;
 
 use serde_json::json;
-use verify::cluster::eventually;
+use verify::cluster::{Cluster, Settings, eventually};
 use verify::http::base64;
 
 use super::{Filled, LIMIT, files_below, flip_bit, key, put_if, value};
@@ -262,6 +262,84 @@ fn a_damaged_dictionary_or_checkpoint_of_a_single_server_costs_nothing() {
     flip_bit(&filled.files("s1", "parity").pop().unwrap(), 500);
     let verified = filled.cluster.sh("kvctl wal verify --data s1").expect_code(10);
     assert!(verified.stdout.contains(".parity"), "{}", verified.stdout);
+}
+
+#[test]
+fn a_single_server_writes_a_removed_checkpoint_again() {
+    let mut filled = Filled::new(1);
+    for path in [filled.files("s1", "own"), filled.files("s1", "parity")].concat() {
+        let _ = fs::remove_file(path);
+    }
+    eventually("a checkpoint", LIMIT, || filled.files("s1", "own").pop());
+    filled.cluster.server_mut("s1").kill();
+    filled.cluster.start("s1");
+    filled.wait_for_all_values("s1");
+}
+
+#[test]
+fn a_single_server_that_has_lost_all_value_files_restarts_with_its_later_writes() {
+    let settings = Settings { servers: 1, extra: super::SMALL.into(), parent: None };
+    let mut cluster = Cluster::with(super::KVCTL, &settings);
+    cluster.start_all();
+    cluster.wait_until_level(LIMIT);
+    let fill = "for n in $(seq 60); do head -c 150000 /dev/urandom | base64 | \
+                kvctl set k/$n - || exit; done";
+    cluster.sh(fill).expect_code(0);
+    let has_files = || cluster.server("s1").value_files().len() > 12;
+    eventually("many value files", LIMIT, || has_files().then_some(()));
+    cluster.sh("rm -f s1/snapshots/*.data && kvctl set later 1").expect_code(0);
+    let is_degraded = || format!("{:?}", cluster.kvctl(&["health"])).contains("damaged values");
+    eventually("the damage to be reported", LIMIT, || is_degraded().then_some(()));
+    cluster.kill_all();
+    cluster.start_all();
+    assert_eq!(cluster.sh("kvctl get later --timeout 60s").expect_code(0).stdout, "1\n");
+    let lost = cluster.sh("kvctl get k/1");
+    assert!(!matches!(lost.code, Some(0 | 4)), "{lost:?}");
+}
+
+#[test]
+fn a_member_replaces_removed_value_files_that_no_client_reads() {
+    let mut filled = Filled::new(3);
+    filled.files("s1", "data").iter().for_each(|path| drop(fs::remove_file(path)));
+    let is_warning = |it: &serde_json::Value| it.to_string().contains("files that were removed");
+    filled.cluster.server("s1").events().wait_for("the warning", LIMIT, is_warning);
+    eventually("a complete checkpoint", LIMIT, || {
+        let checkpoint = filled.files("s1", "own").pop()?;
+        let shown = filled.cluster.sh(&format!("kvctl snapshot show {}", checkpoint.display()));
+        (shown.code == Some(0)).then_some(())
+    });
+    filled.cluster.kill_all();
+    filled.cluster.sh("kvctl wal verify --data s1").expect_code(0);
+}
+
+#[test]
+fn a_member_that_may_not_know_that_auth_is_enabled_shows_no_keys() {
+    let mut filled = Filled::new(3);
+    // The log of s1 will lack the change, and that of s2 will have it unapplied.
+    filled.cluster.server_mut("s1").stop();
+    let enable =
+        "kvctl user add root:secret && kvctl user grant-role root root && kvctl auth enable";
+    filled.cluster.sh(enable).expect_code(0);
+    let joining = filled.cluster.start_joining();
+    let at = |filled: &Filled, id: &str, command: &str| {
+        let address = filled.cluster.server(id).address();
+        filled.cluster.sh(&format!("kvctl -e {address} --timeout 2s {command}"))
+    };
+    filled.cluster.server(&joining).events().wait_for_event("joining", LIMIT);
+    assert_ne!(at(&filled, &joining, "top --once").code, Some(0));
+    for id in ["s1", "s2"] {
+        filled.cluster.kill_all();
+        fs::remove_file(filled.files(id, "data").remove(0)).unwrap();
+        filled.cluster.start(id);
+        let events = filled.cluster.server(id).events();
+        events.wait_for("the warning", LIMIT, |it| it.to_string().contains("no reachable member"));
+        at(&filled, id, "set k/private 1");
+        assert_ne!(at(&filled, id, "top --once").code, Some(0), "{id}");
+        let status = format!("{:?}", at(&filled, id, "status -o json"));
+        assert!(!status.contains("k/0"), "{status}");
+        events.wait_for("the slow request", LIMIT, |it| it["operation"] == "put");
+        assert_eq!(events.lines().iter().find(|it| it.contains("k/0") || it.contains("k/p")), None);
+    }
 }
 
 #[test]

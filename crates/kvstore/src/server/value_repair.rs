@@ -18,6 +18,9 @@ use crate::store::{Record, Store};
 /// The least time between two files.
 const SCRUB_PAUSE_MIN: Duration = Duration::from_secs(5);
 
+/// A file that was removed is noticed within this time.
+const LIST_INTERVAL: Duration = Duration::from_secs(1);
+
 /// A command that needs a damaged value waits for about this long.
 const REPAIR_INTERVAL: Duration = Duration::from_millis(500);
 
@@ -27,12 +30,31 @@ const REPAIR_INTERVAL_MAX: Duration = Duration::from_secs(4);
 /// A warning in the log names this many keys.
 const LOGGED_KEYS_MAX: usize = 10;
 
-/// Verifies one file after the other, so that damage is found while other members are intact.
+/// Looks for damage that no request has found, while other members are intact.
 pub(super) async fn scrub(server: SharedServer) {
-    let (rate, mut previous) = (server.borrow().settings.values.scrub_bytes_per_second, None);
-    if rate == 0 {
-        return;
+    let rate = server.borrow().settings.values.scrub_bytes_per_second;
+    if rate > 0 {
+        tokio::join!(verify_files(&server, rate), find_removed_files(&server));
     }
+}
+
+/// Verifying all files can take hours, but listing them is fast.
+async fn find_removed_files(server: &SharedServer) {
+    loop {
+        sleep(LIST_INTERVAL).await;
+        let files = server.borrow().local.store().and_then(Store::value_files).cloned();
+        if let Some(files) = files.filter(|files| files.file_bytes() > 0)
+            && let Ok(count @ 1..) = spawn_blocking(move || files.mark_missing()).await
+        {
+            let text = format!("value files that were removed, and will be replaced: {count}");
+            server.borrow().events.warn("value-damaged", text);
+        }
+    }
+}
+
+/// Reads one file after the other, at `rate` bytes per second.
+async fn verify_files(server: &SharedServer, rate: u64) {
+    let mut previous = None;
     loop {
         let files = server.borrow().local.store().and_then(Store::value_files).cloned();
         let next = files.and_then(|files| files.file_after(previous));

@@ -222,6 +222,12 @@ impl ValueFiles {
         all.min_by_key(|it| (Some(it.id()) <= previous, it.id())).cloned()
     }
 
+    /// Lets the next checkpoint replace the files that were removed, and returns their number.
+    #[must_use]
+    pub fn mark_missing(&self) -> usize {
+        self.attachments.mark_missing()
+    }
+
     /// The values that need a repair.
     pub(crate) fn unreadable(&self) -> Vec<Arc<StoredValue>> {
         let mut values = Vec::new();

@@ -8,18 +8,31 @@ use crate::state_machine::StateMachine;
 use crate::storage::{Floor, FloorWrite, LogError};
 
 impl<M: StateMachine> Replica<M> {
-    /// Checks that the log's files exist, and returns the write that raises the [`Floor`] if the
-    /// log has grown. Call it about once a second, and run the write on any thread.
+    /// Checks that the files of the data directory exist, and returns the write that raises the
+    /// [`Floor`] if the log has grown. Call it about once a second, and run the write on any
+    /// thread. A snapshot that was removed is written again.
     ///
     /// # Errors
-    /// The log was removed, and the cluster has other voters: the replica must stop.
+    /// Another file was removed, and the cluster has other voters: the replica must stop.
     pub fn check_log(&mut self) -> Result<Option<FloorWrite>, Fatal> {
         self.check_running()?;
-        if let Err(error) = self.log.check_all_segments() {
+        if let Err(error) = self.log.check_all_files() {
             self.on_log_error(error).inspect_err(|error| self.fail(error))?;
             return Ok(None);
         }
+        // The snapshot that is being written will replace a missing one.
+        for snapshot in self.node.needed_snapshots() {
+            if !self.snapshots.space.is_unsettled && self.snapshots.store.is_removed(snapshot) {
+                self.snapshots.check(snapshot);
+            }
+        }
         Ok(self.floor_write().filter(FloorWrite::is_due))
+    }
+
+    /// The path whose removal keeps the only voter from accepting proposals.
+    #[must_use]
+    pub fn removed_path(&self) -> Option<&str> {
+        self.log.removed_path().filter(|_| self.node.is_log_removed())
     }
 
     fn floor_write(&self) -> Option<FloorWrite> {
@@ -34,7 +47,7 @@ impl<M: StateMachine> Replica<M> {
     /// server has the only copy of the data in its memory, so it continues to serve reads.
     #[cold]
     pub(super) fn on_log_error(&mut self, error: LogError) -> Result<(), Fatal> {
-        if !self.node.is_singleton() || self.log.check_all_segments().is_ok() {
+        if !self.node.is_singleton() || self.log.check_all_files().is_ok() {
             return Err(error.into());
         }
         self.node.on_log_removed();
@@ -83,7 +96,7 @@ impl<M: StateMachine> Replica<M> {
     /// The disk failed, or the log was removed.
     pub fn close(mut self) -> Result<(), LogError> {
         self.snapshots.stop();
-        self.log.check_all_segments()?;
+        self.log.check_all_files()?;
         self.floor_write().into_iter().for_each(FloorWrite::run_at_stop);
         self.log.close()
     }

@@ -93,7 +93,7 @@ impl<M: StateMachine> Snapshots<M> {
 
     /// Has a snapshot read again. To do so takes long, and is done once however many say that it
     /// is damaged, and however often.
-    fn check(&mut self, snapshot: SnapshotId) {
+    pub(super) fn check(&mut self, snapshot: SnapshotId) {
         if self.checking.insert(snapshot) {
             self.jobs.push_back(JobKind::Check(snapshot));
         }

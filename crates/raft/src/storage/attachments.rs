@@ -25,6 +25,7 @@ pub use self::adding::AddOptions;
 use super::reserved_space::{ReservedSpace, file_bytes_max};
 use super::snapshot_file::{StopFlag, to_size};
 use super::snapshot_store::SnapshotOptions;
+use crate::node::Configuration;
 
 pub(super) const EXTENSION: &str = ".data";
 const SET_ASIDE_EXTENSION: &str = ".damaged";
@@ -171,6 +172,17 @@ impl Attachments {
         available.saturating_sub(file_bytes_max(options, state_bytes))
     }
 
+    /// Marks the attachments whose files have been removed as damaged. Returns how many of them
+    /// were not marked before.
+    #[must_use]
+    pub fn mark_missing(&self) -> usize {
+        let handles = self.0.lock();
+        let Ok(names) = self.0.disk.list().map(BTreeSet::from_iter) else { return 0 };
+        let missing = handles.iter().filter(|(name, _)| !names.contains(*name));
+        let used = missing.filter_map(|(_, handle)| handle.upgrade());
+        used.filter(|handle| !handle.is_damaged.swap(true, Relaxed)).count()
+    }
+
     /// Has the next snapshot begin a purge.
     pub fn request_purge(&self) {
         self.0.is_purge_requested.store(true, Relaxed);
@@ -225,17 +237,27 @@ impl Attachments {
         Ok(attachment)
     }
 
-    /// Opens the attachments of a snapshot without reading them. A missing one counts as damaged,
-    /// so that the state machine repairs it like any other.
-    pub(super) fn open(&self, listed: &[AttachmentId]) -> io::Result<Vec<Attachment>> {
-        let mut handles = self.0.lock();
+    /// Like [`open`](Self::open), for a server that will run with them among these members.
+    pub(super) fn open_to_restore(
+        &self,
+        listed: &[AttachmentId],
+        members: &Configuration,
+    ) -> io::Result<Vec<Attachment>> {
         if self.0.writing.is_some() {
-            for id in self.check_usable(listed)? {
+            let _handles = self.0.lock();
+            for id in self.check_usable(listed, members)? {
                 self.0.writing()?;
                 self.0.disk.rename(&id.name(SET_ASIDE_EXTENSION), &id.name(EXTENSION))?;
                 uninterrupted(|| self.0.disk.sync())?;
             }
         }
+        self.open(listed)
+    }
+
+    /// Opens the attachments of a snapshot without reading them. A missing one counts as damaged,
+    /// so that the state machine repairs it like any other.
+    pub(super) fn open(&self, listed: &[AttachmentId]) -> io::Result<Vec<Attachment>> {
+        let mut handles = self.0.lock();
         let names = BTreeSet::from_iter(self.0.disk.list()?);
         let open = |id: &AttachmentId| {
             let attachment = self.handle(&mut handles, *id);
@@ -247,12 +269,18 @@ impl Attachments {
 
     /// Checks that a server may start with these attachments. Returns those that were set aside and
     /// are intact, because the errors were temporary.
-    pub(super) fn check_usable(&self, listed: &[AttachmentId]) -> io::Result<Vec<AttachmentId>> {
+    pub(super) fn check_usable(
+        &self,
+        listed: &[AttachmentId],
+        members: &Configuration,
+    ) -> io::Result<Vec<AttachmentId>> {
         let names = BTreeSet::from_iter(self.0.disk.list()?);
         let absent = listed.iter().filter(|id| !names.contains(&id.name(EXTENSION)));
         let (set_aside, missing): (Vec<AttachmentId>, Vec<_>) =
             absent.partition(|id| names.contains(&id.name(SET_ASIDE_EXTENSION)));
-        if missing.len() > MISSING_MAX.max(listed.len() / 2) {
+        // Without another member to send a snapshot, the rest of this one is all there is.
+        let has_peers = members.members().nth(1).is_some();
+        if has_peers && missing.len() > MISSING_MAX.max(listed.len() / 2) {
             let what = format!("{} of its {} files are missing", missing.len(), listed.len());
             return Err(io::Error::new(io::ErrorKind::InvalidData, what));
         }

@@ -41,6 +41,8 @@ const INITIAL_CLUSTER_BYTES_MAX: u64 = 1 << 20;
 /// An open data directory; nobody else can open it meanwhile.
 #[derive(Debug)]
 pub struct DataDir {
+    /// The directory of the lock and the identity.
+    pub(super) root: Arc<dyn Disk>,
     /// Where everything but lock and identity lies.
     active_dir: Arc<dyn Disk>,
     identity: IdentityFile,
@@ -94,6 +96,7 @@ impl DataDir {
         clear_unfinished_recovery(disk.as_ref(), identity.identity().recovery)?;
         let peer_epochs = PeerEpochs::open(active_dir.as_ref());
         Ok(Self {
+            root: disk,
             active_dir,
             identity,
             initial_cluster,

@@ -32,7 +32,7 @@ pub enum LogError {
         /// Why it could not be noted.
         source: io::Error,
     },
-    /// A file of the log was removed or replaced while the log was open.
+    /// A file that a start needs was removed or replaced while the log was open.
     #[error("{path} was removed or replaced while the server was running")]
     Removed {
         /// The file.

@@ -1,16 +1,21 @@
-//! Notices that the log's files have been removed while the server runs.
+//! Notices that the log, or another file that a start needs, was removed while the server runs.
 //!
 //! Writes to an open file still succeed after its removal, but no restart finds them. So the path
 //! of the segment is looked up after each sync, before the write counts as durable. A lookup by
 //! path also notices a replaced file, and the removal of a data directory that only links to the
-//! log.
+//! log. The other files are looked up periodically.
 
 use std::io;
 use std::sync::Arc;
 
+use wal::disk::FileId;
 use wal::{Disk, segment_name};
 
+use super::data_dir::{INITIAL_CLUSTER, SNAPSHOTS};
+use super::identity;
 use super::log_store::{LogError, LogStore};
+use super::snapshot_store::{Origin, SnapshotStore, Stored};
+use crate::node::SnapshotId;
 
 /// What the last lookup has found.
 #[derive(Debug)]
@@ -20,18 +25,49 @@ pub(super) struct Presence {
     segment: u64,
     /// Its inode number. The log had the file open, so no other file could get that number.
     inode: Option<u64>,
+    others: Vec<NeededFile>,
     /// The path that was missing. The log stays unusable even if it reappears.
     removed: Option<String>,
+}
+
+/// A file or directory outside the log that a running server never replaces.
+#[derive(Debug)]
+struct NeededFile {
+    disk: Arc<dyn Disk>,
+    name: &'static str,
+    /// Its inode number, if the server keeps it open.
+    inode: Option<u64>,
+}
+
+impl NeededFile {
+    fn is_removed(&self) -> bool {
+        let is_replaced = |file: FileId| self.inode.is_some_and(|inode| inode != file.inode);
+        self.disk.file_id(self.name).map_or_else(|error| is_missing(&error), is_replaced)
+    }
+}
+
+/// Other errors than a missing file prove nothing.
+fn is_missing(error: &io::Error) -> bool {
+    matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::NotADirectory)
 }
 
 impl Presence {
     pub(super) fn new(disk: Arc<dyn Disk>, segment: u64) -> Presence {
         let inode = disk.file_id(&segment_name(segment)).ok().map(|file| file.inode);
-        Presence { disk, segment, inode, removed: None }
+        Presence { disk, segment, inode, others: Vec::new(), removed: None }
     }
 
-    /// Segments must be looked up in ascending order. Other errors than a missing file prove
-    /// nothing.
+    /// Also looks up the files of a data directory, whose identity is in `root`.
+    pub(super) fn watch(&mut self, root: &Arc<dyn Disk>, active: &Arc<dyn Disk>) {
+        for (disk, name) in [(root, identity::NAME), (active, SNAPSHOTS), (active, INITIAL_CLUSTER)]
+        {
+            let Ok(file) = disk.file_id(name) else { continue };
+            let inode = (name != INITIAL_CLUSTER).then_some(file.inode);
+            self.others.push(NeededFile { disk: Arc::clone(disk), name, inode });
+        }
+    }
+
+    /// Segments must be looked up in ascending order.
     fn is_removed(&mut self, segment: u64) -> bool {
         if segment > self.segment {
             (self.segment, self.inode) = (segment, None);
@@ -41,9 +77,7 @@ impl Presence {
             Ok(file) => {
                 segment == self.segment && *self.inode.get_or_insert(file.inode) != file.inode
             }
-            Err(error) => {
-                matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::NotADirectory)
-            }
+            Err(error) => is_missing(&error),
         }
     }
 }
@@ -54,14 +88,24 @@ impl LogStore {
         self.presence.removed.is_some()
     }
 
+    /// The path that was missing then.
+    pub(crate) fn removed_path(&self) -> Option<&str> {
+        self.presence.removed.as_deref()
+    }
+
     /// Looks up the segments that were written since the last check: usually one.
     pub(super) fn check_written_segments(&mut self) -> Result<(), LogError> {
         self.check_segments_from(self.presence.segment)
     }
 
-    /// Looks up every segment that a start would need.
-    pub(crate) fn check_all_segments(&mut self) -> Result<(), LogError> {
-        self.check_segments_from(0)
+    /// Looks up every segment that a start would need, and the other files.
+    pub(crate) fn check_all_files(&mut self) -> Result<(), LogError> {
+        self.check_segments_from(0)?;
+        let Some(file) = self.presence.others.iter().find(|it| it.is_removed()) else {
+            return Ok(());
+        };
+        let path = self.presence.removed.insert(file.disk.path(file.name)).clone();
+        Err(LogError::Removed { path })
     }
 
     fn check_segments_from(&mut self, first: u64) -> Result<(), LogError> {
@@ -71,6 +115,16 @@ impl LogStore {
             presence.removed = missing.map(|segment| presence.disk.path(&segment_name(segment)));
         }
         presence.removed.clone().map_or(Ok(()), |path| Err(LogError::Removed { path }))
+    }
+}
+
+impl SnapshotStore {
+    /// Whether the file of a snapshot has been removed.
+    pub(crate) fn is_removed(&self, id: SnapshotId) -> bool {
+        [Origin::Own, Origin::Received].into_iter().all(|origin| {
+            let name = Stored { position: id.position, origin }.name();
+            self.disk.file_id(&name).is_err_and(|error| is_missing(&error))
+        })
     }
 }
 

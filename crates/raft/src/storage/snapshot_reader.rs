@@ -86,10 +86,10 @@ impl<'a> StateReader<'a> {
         self,
         attachments: &Attachments,
     ) -> io::Result<(SnapshotHeader, M)> {
-        let has_attachments = self.header.has_attachments;
+        let SnapshotHeader { has_attachments, configuration, .. } = self.header.clone();
         self.decode(|input| {
             let listed = match has_attachments {
-                true => attachments.open(&read_list(input)?)?,
+                true => attachments.open_to_restore(&read_list(input)?, &configuration)?,
                 false => Vec::new(),
             };
             M::restore_attached(input, attachments, listed)

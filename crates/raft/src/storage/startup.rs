@@ -271,6 +271,7 @@ impl DataDir {
         }
         log.floor = Arc::new(Mutex::new(floor));
         log.record_unreadable_segments_in(self.notes());
+        log.presence.watch(&self.root, &self.notes());
         Ok((log, log_findings))
     }
 

@@ -31,15 +31,14 @@ pub(crate) fn no_space(local: &LocalMember) -> String {
     )
 }
 
-/// What to do if the log of the only voter was removed.
+/// What to do if the log of the only voter, or another file that it needs, was removed.
 pub(crate) fn removed_log(local: &LocalMember) -> Option<String> {
-    local.node().filter(|node| node.is_log_removed())?;
+    let path = local.replica()?.removed_path()?;
     Some(format!(
-        "the log of {} in {} was removed, so it refuses all writes. If you can move the files \
-         back, do so and restart it. Otherwise do not stop it, because its memory has the only \
-         copy of the data: run `kvctl snapshot save FILE`, and then restore that file",
+        "{path} was removed, so {} refuses all writes. If you can move the files back, do so and \
+         restart it. Otherwise do not stop it, because its memory has the only copy of the data: \
+         run `kvctl snapshot save FILE`, and then restore that file",
         local.me.id,
-        local.settings.data_path().display(),
     ))
 }
 

@@ -43,8 +43,8 @@ pub enum ProposeError {
     },
     /// The files of the only voter's log were removed while it ran.
     #[error(
-        "the server's log or data directory was removed, so it refuses all writes and has the only \
-         copy of the data in memory; do not stop it before you have saved a snapshot"
+        "a part of the server's data directory was removed, so it refuses all writes and has the \
+         only copy of the data in memory; do not stop it before you have saved a snapshot"
     )]
     LogRemoved,
     /// So much is waiting to be committed that this batch does not fit beside it.

@@ -243,7 +243,9 @@ impl RecoverySource<'_> {
             match spilling.as_ref().unwrap_or(&store).restore_or_mend::<M>(stored) {
                 Ok((header, machine, _)) => {
                     let listed = store.attachments_of(stored).map_err(io)?;
-                    if let Err(error) = store.attachments().check_usable(&listed) {
+                    if let Err(error) =
+                        store.attachments().check_usable(&listed, &header.configuration)
+                    {
                         losses.push(format!("a start would reject the snapshot: {error}"));
                     }
                     let position = header.id.position;
