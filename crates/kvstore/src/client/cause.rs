@@ -1,15 +1,14 @@
 //! Why a server could not be used. Callers decide by these types, never by their messages.
 
-use super::error::ServerCondition;
 use crate::store::auth::AuthError;
 use crate::wire::response::ErrorReply;
 use std::time::Duration;
 
-/// The cause of a [`ServerCondition`].
+/// The cause of a [`ServerCondition`](crate::client::ServerCondition).
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Cause {
     /// The server did not respond within this time.
-    #[error("{}", ServerCondition::TimedOut(*.0))]
+    #[error("timed out after {}", short_time(*.0))]
     TimedOut(Duration),
     /// No process listens at the address.
     #[error("connection refused")]
@@ -37,6 +36,13 @@ pub enum Cause {
 impl Cause {
     pub(super) fn other(text: impl ToString) -> Cause {
         Cause::Other(text.to_string())
+    }
+}
+
+fn short_time(time: Duration) -> String {
+    match time.subsec_millis() == 0 && time.as_secs() > 0 {
+        true => format!("{} s", time.as_secs()),
+        false => format!("{} ms", time.as_millis()),
     }
 }
 

@@ -221,14 +221,7 @@ impl fmt::Display for ServerCondition {
             ServerCondition::Failed(why)
             | ServerCondition::Refused(why)
             | ServerCondition::Unanswered(why) => why.fmt(formatter),
-            ServerCondition::TimedOut(after)
-                if after.subsec_millis() == 0 && after.as_secs() > 0 =>
-            {
-                write!(formatter, "timed out after {} s", after.as_secs())
-            }
-            ServerCondition::TimedOut(after) => {
-                write!(formatter, "timed out after {} ms", after.as_millis())
-            }
+            ServerCondition::TimedOut(after) => Cause::TimedOut(*after).fmt(formatter),
         }
     }
 }

@@ -115,3 +115,14 @@ async fn a_follower_is_not_flooded_while_the_leader_checks_the_password() {
     }
     assert!(writes < 100, "the follower got {writes} writes");
 }
+
+#[test]
+fn the_kind_of_an_error_does_not_depend_on_its_text() {
+    let kind = |code, text: &str| {
+        let (text, server) = (text.to_owned(), "s1".to_owned());
+        Error::from(ClientError::Refused { code, text, server, leader: None }).kind()
+    };
+    let error = AuthError::LoginRequired;
+    assert_eq!(kind(ErrorCode::Auth(error), "other words"), ErrorKind::Unauthenticated);
+    assert_eq!(kind(ErrorCode::Invalid, &error.to_string()), ErrorKind::Refused);
+}
