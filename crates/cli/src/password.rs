@@ -60,9 +60,12 @@ pub(crate) fn read_stdin() -> Result<Password, Failure> {
 
 fn parse(line: &[u8]) -> Result<Password, Failure> {
     let line = line.strip_suffix(b"\n").unwrap_or(line);
-    match str::from_utf8(line.strip_suffix(b"\r").unwrap_or(line)) {
-        Ok(text) => Ok(Password(text.strip_prefix('\u{feff}').unwrap_or(text).to_owned())),
-        Err(_) => Err(Failure::usage("the password is not valid UTF-8")),
+    let text = str::from_utf8(line.strip_suffix(b"\r").unwrap_or(line));
+    // UTF-16 without a byte order mark is valid UTF-8, with a NUL in each character.
+    match text.ok().filter(|text| !text.contains('\0')) {
+        Some(text) => Ok(Password(text.strip_prefix('\u{feff}').unwrap_or(text).to_owned())),
+        None => Err(Failure::usage("the password is not valid UTF-8 text")
+            .hint("if it comes from a file, save the file as UTF-8")),
     }
 }
 
@@ -116,5 +119,18 @@ impl Drop for Prompt {
         // The terminal may be gone.
         let _ = tcsetattr(&self.terminal, OptionalActions::Now, &self.saved);
         let _ = writeln!(io::stderr());
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::parse;
+
+    #[test]
+    fn a_password_in_another_encoding_is_refused() {
+        assert_eq!(parse("\u{feff}für\r\n".as_bytes()).ok().map(|it| it.0), Some("für".to_owned()));
+        for line in [&b"f\xfcr\n"[..], b"\xff\xfep\0w\0\n", b"p\0w\0\n"] {
+            assert!(parse(line).is_err(), "{line:?}");
+        }
     }
 }

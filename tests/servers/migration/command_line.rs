@@ -162,6 +162,7 @@ fn flags_variables_and_files_give_the_same_configuration() {
                 \"quota-backend-bytes\":8589934592,\"watch-progress-notify-interval\":\t\"5s\",\
                 \"client-transport-security\":{\"cert-file\":\"c\",\"key-file\":\"k\",\
                 \"trusted-ca-file\":\"ca\",\"client-cert-auth\":true}\n}";
+    let json = format!("\u{feff}{json}");
     let utf16: Vec<u8> = json.encode_utf16().flat_map(u16::to_le_bytes).collect();
     fs::write(machine.path().join("a.yml"), yaml).unwrap();
     fs::write(machine.path().join("a.json"), utf16).unwrap();

@@ -1,19 +1,17 @@
 //! A certificate authority: a new one, or an existing one from any tool.
 
-use std::fs::File;
-use std::io::Read;
 use std::path::Path;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
+use data_encoding::HEXLOWER;
 use kvstore::clock;
+use kvstore::tls::PemFile;
 use pem::{EncodeConfig, LineEnding, Pem};
 use rcgen::{
     BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa,
     Issuer, KeyPair, KeyUsagePurpose, PublicKeyData, SignatureAlgorithm,
 };
 use rustls::SignatureScheme;
-use rustls::pki_types::pem::PemObject;
-use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::sign::Signer;
 use x509_parser::certificate::X509Certificate;
 use x509_parser::parse_x509_certificate;
@@ -25,8 +23,6 @@ use crate::output::utc_minute;
 
 /// Certificates are valid from this long before their creation, because clocks differ.
 const CLOCK_SKEW: Duration = Duration::from_hours(1);
-/// The size limit of a certificate bundle or a key.
-const FILE_BYTES_MAX: u64 = 4 << 20;
 
 /// A certificate and its private key, in PEM format.
 pub(super) struct Issued {
@@ -51,40 +47,34 @@ impl Authority {
     pub(super) fn create(validity: Duration) -> Result<(Authority, Issued), Failure> {
         let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)?;
         let mut params = CertificateParams::default();
-        let id: String =
-            params.key_identifier(&key).iter().take(8).map(|byte| format!("{byte:02x}")).collect();
+        let id = HEXLOWER.encode(&params.key_identifier(&key));
         let expires = clock::now() + validity;
-        describe(&mut params, &format!("kvctl CA {id}"), expires);
+        describe(&mut params, &format!("kvctl CA {id:.16}"), expires);
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
         params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
         let (certificate, key) = (params.self_signed(&key)?.pem(), key.serialize_pem());
-        let authority = Authority::parse(certificate.as_bytes(), key.as_bytes())
+        let file = |text: &str| PemFile::from_bytes("the new CA", text);
+        let authority = Authority::parse(&file(&certificate), &file(&key))
             .map_err(|why| Failure::new(Exit::Unexpected, format!("cannot create a CA: {why}")))?;
         Ok((authority, Issued { certificate, key, expires }))
     }
 
     /// Reads a CA from a certificate or a bundle, and a key in PKCS#1, SEC1 or PKCS#8 format.
     pub(super) fn load(certificate: &Path, key: &Path) -> Result<Authority, Failure> {
+        let read = |path| PemFile::read(path).map_err(|error| Failure::usage(error.to_string()));
         Authority::parse(&read(certificate)?, &read(key)?).map_err(|why| {
             let (certificate, key) = (certificate.display(), key.display());
             Failure::usage(format!("cannot sign with {certificate} and {key}: {why}"))
         })
     }
 
-    fn parse(bundle: &[u8], key: &[u8]) -> Result<Authority, String> {
-        if String::from_utf8_lossy(key).contains("ENCRYPTED") {
-            return Err("the key is encrypted; decrypt it with `openssl pkey`".to_owned());
-        }
-        let key = PrivateKeyDer::from_pem_slice(key)
-            .map_err(|_| "the key file contains no private key in PEM format")?;
+    fn parse(bundle: &PemFile, key: &PemFile) -> Result<Authority, String> {
+        let key = key.private_key().map_err(|error| error.to_string())?;
         let key = rustls::crypto::ring::sign::any_supported_type(&key).map_err(|_| {
             "the key type is not supported; use RSA with 2048 to 4096 bits, ECDSA P-256 or P-384, \
              or Ed25519"
         })?;
-        let bundle: Vec<_> = CertificateDer::pem_slice_iter(bundle).flatten().collect();
-        if bundle.is_empty() {
-            return Err("the certificate file contains no certificate in PEM format".to_owned());
-        }
+        let bundle = bundle.certificates().map_err(|error| error.to_string())?;
         let public_key = key.public_key().ok_or("the key has no public part")?;
         let (der, certificate) = bundle
             .iter()
@@ -158,13 +148,6 @@ fn describe(params: &mut CertificateParams, common_name: &str, expires: SystemTi
     params.distinguished_name.push(DnType::CommonName, common_name);
     params.not_before = (clock::now() - CLOCK_SKEW).into();
     params.not_after = expires.into();
-}
-
-fn read(path: &Path) -> Result<Vec<u8>, Failure> {
-    let mut bytes = Vec::new();
-    let read = File::open(path).and_then(|file| file.take(FILE_BYTES_MAX).read_to_end(&mut bytes));
-    read.map_err(|error| Failure::usage(format!("cannot read {}: {error}", path.display())))?;
-    Ok(bytes)
 }
 
 fn pem(certificate: &[u8]) -> String {

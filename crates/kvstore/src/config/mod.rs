@@ -79,8 +79,8 @@ pub use data::DataPath;
 pub(crate) use data::check_directory;
 #[doc(hidden)]
 pub use effective::Setting;
-#[cfg(feature = "tls")]
-pub(crate) use encoding::decode_wide;
+#[doc(hidden)]
+pub use encoding::ENCODING_REMEDY;
 pub use history::{Compaction, HistoryConfig};
 #[doc(hidden)]
 pub use http::{HttpAddress, HttpConfig, HttpUrl, Scheme, TracingConfig, parse_endpoint};
@@ -435,7 +435,7 @@ fn unknown_server<'a>(
     ConfigError::UnknownServer { id: id.to_owned(), origin, remedy }
 }
 
-/// Reads a configuration file of bounded size in any Unicode encoding.
+/// Reads a text file of bounded size, in UTF-8 or in UTF-16 with a byte order mark.
 ///
 /// # Errors
 /// The file is unreadable, too large, or in another encoding.
@@ -445,7 +445,7 @@ pub fn read_text(path: &Path) -> Result<String, ConfigError> {
         path: path.to_owned(),
         source: name_missing_target(path, source),
     })?;
-    encoding::decode(path, bytes)
+    encoding::decode(path, &bytes)
 }
 
 /// Says of a file that is missing behind a link which one it is.

@@ -2,30 +2,23 @@
 //! sections of other kinds, so one file may hold a certificate and its key. A damaged section is an
 //! error, because a CA or a CRL must not go missing silently.
 
-use rustls::pki_types::pem::PemObject;
-use rustls::pki_types::{
-    CertificateDer, CertificateRevocationListDer, PrivateKeyDer, SubjectPublicKeyInfoDer,
-};
+use std::borrow::Cow;
+
+use pem::Pem;
+use rustls::pki_types::pem::{PemObject, SectionKind};
+use rustls::pki_types::{CertificateDer, CertificateRevocationListDer, PrivateKeyDer};
 use x509_parser::{parse_x509_certificate, parse_x509_crl};
 
 use super::{FileError, PemFile};
-use crate::config::decode_wide;
-
-const BEGIN: &str = "-----BEGIN ";
-const END: &str = "-----END ";
-const DASHES: &str = "-----";
+use crate::config::ENCODING_REMEDY;
 
 const CERTIFICATE: &str = "CERTIFICATE";
+/// All sections that contain certificates, so that one in an unsupported format is reported.
+const CERTIFICATES: [&str; 4] = [CERTIFICATE, "X509 CERTIFICATE", "TRUSTED CERTIFICATE", "PKCS7"];
 const CRL: &str = "X509 CRL";
 const KEYS: [&str; 3] = ["PRIVATE KEY", "RSA PRIVATE KEY", "EC PRIVATE KEY"];
-
-/// The text between a `BEGIN` line and its `END` line.
-struct Section {
-    label: String,
-    body: String,
-    /// The number of the `BEGIN` line.
-    line: usize,
-}
+/// Two dashes in UTF-16 or UTF-32 that were decoded as UTF-8, and in UTF-8 decoded as UTF-16.
+const MISDECODED_DASHES: [&str; 3] = ["-\0-", "-\0\0\0-", "\u{2d2d}"];
 
 impl PemFile {
     /// The certificates in the order of the file; there is at least one.
@@ -34,13 +27,8 @@ impl PemFile {
     /// The file has no certificate, or a damaged one.
     pub fn certificates(&self) -> Result<Vec<CertificateDer<'static>>, FileError> {
         let convert = "openssl x509 -inform DER -in FILE -out FILE.pem";
-        let sections = self.sections_of(&[CERTIFICATE], "certificate", convert)?;
-        let decode = |section| {
-            let der: CertificateDer<'static> = self.decode(section)?;
-            let is_valid = parse_x509_certificate(&der).is_ok();
-            is_valid.then_some(der).ok_or_else(|| self.damaged(section))
-        };
-        sections.iter().map(decode).collect()
+        let sections = self.sections_of(&CERTIFICATES, "certificate", convert)?;
+        self.checked(sections, |der| parse_x509_certificate(der).is_ok_and(|it| it.0.is_empty()))
     }
 
     /// The private key, in PKCS#1, SEC1 or PKCS#8.
@@ -48,19 +36,20 @@ impl PemFile {
     /// # Errors
     /// The file does not have exactly one key, or the key is encrypted or damaged.
     pub fn private_key(&self) -> Result<PrivateKeyDer<'static>, FileError> {
-        let is_encrypted = |section: &Section| {
-            section.label == "ENCRYPTED PRIVATE KEY" || section.body.contains(",ENCRYPTED")
-        };
-        if self.sections()?.iter().any(is_encrypted) {
+        let marks = ["-----BEGIN ENCRYPTED", "Proc-Type:"];
+        if self.text().lines().any(|line| marks.iter().any(|it| line.trim().starts_with(it))) {
             return Err(self.error(
                 "the private key is encrypted; decrypt it with `openssl pkey -in FILE -out NEW`",
             ));
         }
         let convert = "openssl pkey -inform DER -in FILE -out FILE.pem";
-        match self.sections_of(&KEYS, "private key", convert)?.as_slice() {
-            [section] => self.decode(section),
-            _ => Err(self.error("the file contains several private keys; keep only one")),
-        }
+        let key = match self.sections_of(&KEYS, "private key", convert)?.as_slice() {
+            [key] => SectionKind::try_from(key.tag().as_bytes())
+                .ok()
+                .and_then(|kind| PrivateKeyDer::from_pem(kind, key.contents().to_vec())),
+            _ => None,
+        };
+        key.ok_or_else(|| self.error("the file contains several private keys; keep only one"))
     }
 
     /// The public key of the first key or certificate, as a `SubjectPublicKeyInfo` or in PKCS#1.
@@ -68,17 +57,13 @@ impl PemFile {
     /// # Errors
     /// The file has none of them, or a damaged one.
     pub fn public_key(&self) -> Result<Vec<u8>, FileError> {
-        const PUBLIC_KEY: &str = "PUBLIC KEY";
-        let labels = [[PUBLIC_KEY, "RSA PUBLIC KEY", CERTIFICATE], KEYS].concat();
+        let labels = [["PUBLIC KEY", "RSA PUBLIC KEY", CERTIFICATE], KEYS].concat();
         let convert = "openssl pkey -pubin -inform DER -in FILE -out FILE.pem";
-        let key = match self.sections_of(&labels, "key", convert)?.into_iter().next() {
-            Some(section) if section.label.ends_with(PUBLIC_KEY) => {
-                let section = Section { label: PUBLIC_KEY.to_owned(), ..section };
-                Some(self.decode::<SubjectPublicKeyInfoDer<'_>>(&section)?.to_vec())
-            }
-            Some(section) if section.label == CERTIFICATE => {
-                let der: CertificateDer<'_> = self.decode(&section)?;
-                parse_x509_certificate(&der).ok().map(|(_, it)| it.public_key().raw.to_vec())
+        let key = match self.sections_of(&labels, "key", convert)?.first() {
+            Some(key) if key.tag().ends_with("PUBLIC KEY") => Some(key.contents().to_vec()),
+            Some(section) if section.tag() == CERTIFICATE => {
+                let parsed = parse_x509_certificate(section.contents());
+                parsed.ok().map(|(_, it)| it.public_key().raw.to_vec())
             }
             _ => {
                 let key = super::provider().key_provider.load_private_key(self.private_key()?);
@@ -99,12 +84,23 @@ impl PemFile {
             return Ok(vec![self.bytes.clone().into()]);
         }
         let sections = self.sections_of(&[CRL], "CRL", "openssl crl -inform DER -in FILE")?;
-        let decode = |section| {
-            let der: CertificateRevocationListDer<'static> = self.decode(section)?;
-            let is_valid = parse_x509_crl(&der).is_ok();
-            is_valid.then_some(der).ok_or_else(|| self.damaged(section))
-        };
-        sections.iter().map(decode).collect()
+        self.checked(sections, |der| parse_x509_crl(der).is_ok())
+    }
+
+    /// The contents of the sections, if all of them are valid.
+    fn checked<T: From<Vec<u8>>>(
+        &self,
+        sections: Vec<Pem>,
+        is_valid: fn(&[u8]) -> bool,
+    ) -> Result<Vec<T>, FileError> {
+        match sections.iter().zip(1..).find(|(section, _)| !is_valid(section.contents())) {
+            None => Ok(sections.into_iter().map(|it| it.into_contents().into()).collect()),
+            Some((section, number)) => Err(self.error(format!(
+                "{} number {number} is damaged or not plain X.509; copy it again, or convert it \
+                 with openssl",
+                section.tag()
+            ))),
+        }
     }
 
     /// The sections that have one of `labels`, or an error that says what the file has instead.
@@ -113,14 +109,14 @@ impl PemFile {
         labels: &[&str],
         wanted: &str,
         convert: &str,
-    ) -> Result<Vec<Section>, FileError> {
+    ) -> Result<Vec<Pem>, FileError> {
         let (found, others): (Vec<_>, Vec<_>) =
-            self.sections()?.into_iter().partition(|it| labels.contains(&it.label.as_str()));
+            self.sections()?.into_iter().partition(|it| labels.contains(&it.tag()));
         if !found.is_empty() {
             return Ok(found);
         }
         let swapped = "check that the files are not swapped";
-        let instead = match others.last().map(|section| section.label.as_str()) {
+        let instead = match others.last().map(Pem::tag) {
             Some(CERTIFICATE) => format!("contains a certificate; {swapped}"),
             Some(CRL) => format!("contains a CRL; {swapped}"),
             Some("OPENSSH PRIVATE KEY") => "contains an SSH key".to_owned(),
@@ -130,7 +126,7 @@ impl PemFile {
             Some(label) if label.ends_with("CERTIFICATE REQUEST") => {
                 "contains a certificate signing request, which a CA must sign first".to_owned()
             }
-            Some(label) => format!("contains \"{label}\""),
+            Some(label) => format!("contains \"{:.40}\"", label.escape_debug().to_string()),
             None if self.bytes.trim_ascii().is_empty() => "is empty".to_owned(),
             None if matches!(self.bytes.as_slice(), [0x30, 0x80..=0x84, ..] | [0x30, _, 2, ..]) => {
                 format!("is in DER or PKCS#12 instead of PEM; convert DER with `{convert}`")
@@ -143,58 +139,38 @@ impl PemFile {
         Err(self.error(format!("expected a {wanted}, but the file {instead}")))
     }
 
-    fn sections(&self) -> Result<Vec<Section>, FileError> {
-        let text = decode_wide(&self.bytes);
-        let text = text.unwrap_or_else(|| String::from_utf8_lossy(&self.bytes).into_owned());
-        // Concatenated files may have a byte-order mark in the middle, or lack a final newline.
-        let text = text.replace('\u{feff}', "").replace("\r\n", "\n").replace('\r', "\n");
-        let text = text.replace("----------BEGIN ", "-----\n-----BEGIN ");
-        let (mut sections, mut open) = (Vec::new(), None::<Section>);
-        for (line, number) in text.lines().map(str::trim).zip(1..) {
-            let has_marker = line.contains(BEGIN) || line.contains(END);
-            match (&mut open, label_after(BEGIN, line)) {
-                (None, Some(label)) => {
-                    let (label, body) = (label.to_owned(), String::new());
-                    open = Some(Section { label, body, line: number });
-                }
-                (None, None) if has_marker && !line.starts_with('#') => {
-                    return Err(self.error(format!(
-                        "line {number} is not valid PEM; each section needs a BEGIN and an END \
-                         marker, each on a line of its own"
-                    )));
-                }
-                (None, None) => {}
-                (Some(section), _) if label_after(END, line) == Some(&section.label) => {
-                    sections.extend(open.take());
-                }
-                (Some(_), _) if has_marker => break,
-                (Some(section), _) => section.body.push_str(line),
-            }
+    fn sections(&self) -> Result<Vec<Pem>, FileError> {
+        // etcd accepts blank lines in a section, but the parser takes them for the end of headers.
+        // Only encrypted keys have headers, so both are removed, along with comments.
+        let is_content = |line: &&str| {
+            !line.is_empty()
+                && !["#", "Proc-Type:", "DEK-Info:"].iter().any(|it| line.starts_with(it))
+        };
+        let text = self.text();
+        let lines = text.split(['\r', '\n']).map(|it| it.trim_start_matches('\u{feff}').trim());
+        let lines = Vec::from_iter(lines.filter(is_content));
+        let text = lines.join("\n");
+        if MISDECODED_DASHES.iter().any(|dashes| text.contains(dashes)) {
+            return Err(self.error(format!("a section cannot be decoded; {ENCODING_REMEDY}")));
         }
-        match open {
-            None => Ok(sections),
-            Some(Section { label, line, .. }) => Err(self.error(format!(
-                "the {label} that begins on line {line} has no END line; the file is incomplete"
-            ))),
+        // The parser's errors would quote the file, which may contain a key.
+        let damaged = |_| self.error("a PEM section is damaged; copy the file again");
+        let sections = pem::parse_many(&text).map_err(damaged)?;
+        // The parser skips a section whose marker is missing or has typographic dashes, and accepts
+        // one that was disabled by a prefix.
+        let count = |marker| text.replace(['–', '—'], "-").matches(marker).count();
+        let begun = lines.iter().filter(|it| it.starts_with("-----") && it.contains("-BEGIN "));
+        match [count("--BEGIN "), count("--END "), begun.count()] == [sections.len(); 3] {
+            true => Ok(sections),
+            false => Err(self.error(
+                "a PEM section is incomplete: it needs a `-----BEGIN` line and an `-----END` line; \
+                 copy the file again",
+            )),
         }
     }
 
-    fn decode<T: PemObject>(&self, section: &Section) -> Result<T, FileError> {
-        let Section { label, body, .. } = section;
-        let canonical = format!("{BEGIN}{label}{DASHES}\n{body}\n{END}{label}{DASHES}\n");
-        T::from_pem_slice(canonical.as_bytes()).map_err(|_| self.damaged(section))
+    /// Invalid bytes are harmless in the text around a section, and are invalid base64 in it.
+    fn text(&self) -> Cow<'_, str> {
+        encoding_rs::UTF_8.decode(&self.bytes).0
     }
-
-    fn damaged(&self, Section { label, line, .. }: &Section) -> FileError {
-        self.error(format!(
-            "the {label} that begins on line {line} is damaged; copy the file again"
-        ))
-    }
-}
-
-/// The label of a `BEGIN` or `END` line. Errors show it, so it cannot be arbitrary text.
-fn label_after<'a>(marker: &str, line: &'a str) -> Option<&'a str> {
-    let label = line.strip_prefix(marker)?.strip_suffix(DASHES)?;
-    let is_allowed = |it: char| it.is_ascii_uppercase() || it.is_ascii_digit() || it == ' ';
-    (label.len() <= 40 && label.chars().all(is_allowed)).then_some(label)
 }

@@ -121,6 +121,9 @@ fn file(bytes: impl Into<Vec<u8>>) -> PemFile {
     PemFile::from_bytes("file", bytes)
 }
 
+const ENCRYPTED_KEY: &str = "-----BEGIN RSA PRIVATE KEY-----\nProc-Type: 4,ENCRYPTED\n\
+    DEK-Info: AES-128-CBC,00\n\nAAAA\n-----END RSA PRIVATE KEY-----\n";
+
 #[test]
 fn a_bundle_is_read_however_it_was_saved() {
     let (one, two) = (Authority::new("one").pem(), Authority::new("two").pem());
@@ -132,6 +135,10 @@ fn a_bundle_is_read_however_it_was_saved() {
         format!("\u{feff}{one}\u{feff}{two}").into_bytes(),
         bundle.replace('\n', "\r\n").into_bytes(),
         bundle.replace('\n', " \n    ").into_bytes(),
+        bundle.replace('\n', "\n\n").into_bytes(),
+        bundle.replacen("CERTIFICATE", "X509 CERTIFICATE", 2).into_bytes(),
+        format!("#{}\n{bundle}\0", one.replace('\n', "\n#")).into_bytes(),
+        format!("{bundle}{ENCRYPTED_KEY}").into_bytes(),
         format!("{}{two}", one.trim_end()).into_bytes(),
         [b"subject=f\xfcr\n", one.as_bytes(), b"```\n", two.as_bytes()].concat(),
         utf_16,
@@ -141,12 +148,38 @@ fn a_bundle_is_read_however_it_was_saved() {
 }
 
 #[test]
+fn no_section_of_a_bundle_is_skipped() {
+    let (one, two) = (Authority::new("one").pem(), Authority::new("two").pem());
+    let utf_16 = |text: &str| -> Vec<u8> {
+        format!("\u{feff}{text}").encode_utf16().flat_map(u16::to_le_bytes).collect()
+    };
+    let unusable: [Vec<u8>; 10] = [
+        two[..200].into(),
+        two[200..].into(),
+        format!("#{two}").into(),
+        format!("// {two}").into(),
+        two.replace("-----", "—–").into(),
+        two.replace("-----", "----").into(),
+        two.replacen("MII", "M*I", 1).into(),
+        two.replacen("MII", "AAA", 1).into(),
+        two.replacen("MII", "AAA", 1).replace("CERTIFICATE", "PKCS7").into(),
+        utf_16(&two),
+    ];
+    for section in unusable {
+        for parts in [[one.as_bytes(), &section], [&section, one.as_bytes()]] {
+            let read = file(parts.concat()).certificates();
+            assert!(read.is_err(), "{}", String::from_utf8_lossy(&parts.concat()));
+        }
+    }
+}
+
+#[test]
 fn an_unusable_file_is_named_with_its_cause() {
     let ca = Authority::new("ca");
     let [Issued { cert, key, .. }, other] = ["a", "b"].map(|it| ca.issue(it, Profile::Client));
     let der = file(cert.as_str()).certificates().unwrap()[0].to_vec();
     let encrypted = key.replace("PRIVATE KEY", "ENCRYPTED PRIVATE KEY");
-    let cases: [(Vec<u8>, &str, &str); 9] = [
+    let cases: [(Vec<u8>, &str, &str); 10] = [
         (key.clone().into(), &cert, "swapped"),
         (der, &key, "DER"),
         (Vec::new(), &key, "is empty"),
@@ -155,13 +188,14 @@ fn an_unusable_file_is_named_with_its_cause() {
         (format!("{}{cert}", ca.pem()).into(), &key, "wrong order"),
         (cert.clone().into(), &other.key, "does not match"),
         (cert.clone().into(), &encrypted, "encrypted"),
+        (cert.clone().into(), ENCRYPTED_KEY, "encrypted"),
         (cert.clone().into(), &format!("{key}{}", other.key), "several"),
     ];
     for (cert, key, cause) in cases {
         let error = Identity::new(&file(cert), &file(key)).unwrap_err().to_string();
         assert!(error.starts_with("file: ") && error.contains(cause), "{cause}: {error}");
     }
-    let both = file(format!("{key}{cert}"));
+    let both = file(format!("#{}\n{key}{cert}", ENCRYPTED_KEY.replace('\n', "\n#")));
     assert!(Identity::new(&both, &both).is_ok());
 }
 

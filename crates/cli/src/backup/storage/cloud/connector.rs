@@ -27,7 +27,6 @@ use super::proxy::{Proxy, host_of, port_of};
 use super::stall::StallGuard;
 use super::{causes, root_cause, variable};
 use crate::failure::Failure;
-use crate::text_lines::read_small_file;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -74,13 +73,8 @@ fn is_forwarded(uri: &Uri, proxy: &Intercept) -> bool {
 /// Uses kvctl's own verifier, which also accepts a server whose certificate is itself in the file.
 fn load_tls(ca_variable: &str) -> Result<TlsConnector, String> {
     let path = variable(ca_variable).map_or_else(system_ca_file, PathBuf::from);
-    let pem = |text: &str| PemFile::from_bytes(path.display().to_string(), text);
-    let text = read_small_file(&path)?;
-    // As in other clients, one damaged certificate does not make the others unusable.
-    let sections = text.split("-----BEGIN ").skip(1).map(|it| format!("-----BEGIN {it}"));
-    let intact = String::from_iter(sections.filter(|it| pem(it).certificates().is_ok()));
-    let file = pem(if intact.is_empty() { &text } else { &intact });
-    let trust = Trust::new(&file, None).map_err(|error| error.to_string())?;
+    let trust = PemFile::read(&path).and_then(|file| Trust::new(&file, None));
+    let trust = trust.map_err(|error| error.to_string())?;
     let mut config = tls::client_config(&trust, None).map_err(|error| error.to_string())?;
     config.alpn_protocols = vec![b"http/1.1".to_vec()];
     Ok(Arc::new(config).into())
