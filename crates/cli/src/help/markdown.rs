@@ -1,6 +1,10 @@
 //! Renders the manual's Markdown as plain text for a terminal. Only the syntax that the manual
 //! uses is supported: headings, paragraphs, flat lists, fenced code, tables, links and bold text.
 
+use crate::output::hanging;
+
+/// Stands for a space at which no line ends.
+const NO_BREAK_SPACE: &str = "\u{a0}";
 /// The minimum width of a table's last column. A table with less room is printed as records.
 const LAST_COLUMN_MIN: usize = 36;
 
@@ -132,19 +136,9 @@ impl Renderer<'_> {
 
     /// Wraps `text` after `prefix`, with a hanging indent of the same width.
     fn wrap(&self, prefix: &str, text: &str) -> Vec<String> {
-        let indent = prefix.chars().count();
-        let mut lines = Vec::new();
-        let mut line = prefix.to_owned();
-        for (at, word) in words(text, self.width.saturating_sub(indent)).iter().enumerate() {
-            if at > 0 && line.chars().count() + 1 + word.chars().count() > self.width {
-                lines.push(std::mem::replace(&mut line, " ".repeat(indent)));
-            } else if at > 0 {
-                line.push(' ');
-            }
-            line.push_str(word);
-        }
-        lines.push(line);
-        lines
+        let words = words(text, self.width.saturating_sub(prefix.chars().count()));
+        let lines = hanging(prefix, &words.join(" "), self.width);
+        lines.iter().map(|line| line.replace(NO_BREAK_SPACE, " ")).collect()
     }
 }
 
@@ -161,7 +155,9 @@ fn words(text: &str, width: usize) -> Vec<String> {
     let mut is_in_code = false;
     for word in text.split_whitespace() {
         match words.last_mut() {
-            Some(last) if is_in_code && last.len() + word.len() < width => last.extend([" ", word]),
+            Some(last) if is_in_code && last.chars().count() + word.len() < width => {
+                last.extend([NO_BREAK_SPACE, word]);
+            }
             _ => words.push(word.to_owned()),
         }
         is_in_code ^= word.matches('`').count() % 2 == 1;

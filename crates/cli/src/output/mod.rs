@@ -5,7 +5,7 @@ mod table;
 mod time;
 mod wrap;
 
-pub(crate) use wrap::wrap;
+pub(crate) use wrap::{hanging, wrap};
 
 use std::io::{self, Write};
 

@@ -2,10 +2,15 @@
 //! room a table shows fewer columns, then breaks its texts between words, and at last it is a list.
 //! A pipe or a file gets all of it.
 
+use std::borrow::Cow;
 use std::fmt;
 use std::io;
 
-use super::wrap::{beside, longest_word, width_of, wrap};
+use comfy_table::presets::UTF8_FULL_CONDENSED;
+use comfy_table::{Cell, CellAlignment};
+use unicode_width::UnicodeWidthStr;
+
+use super::wrap::{beside, longest_word, wrap};
 
 /// The width of a terminal that does not tell its own, as a serial line does.
 const USUAL_WIDTH: usize = 80;
@@ -105,68 +110,43 @@ impl Table {
         let cells = self.rows.iter().filter_map(|row| row.get(column));
         let texts = || cells.clone().chain(self.names.get(column));
         Needs {
-            whole: texts().map(|text| width_of(text)).max().unwrap_or(0),
+            whole: texts().map(|text| text.width()).max().unwrap_or(0),
             words: texts().map(|text| longest_word(text)).max().unwrap_or(0),
         }
     }
 
-    /// What a column of this width uses of it once its texts are broken.
-    fn used(&self, column: usize, wide: usize) -> usize {
-        let cells = self.rows.iter().filter_map(|row| row.get(column));
-        let lines = cells.chain(self.names.get(column)).flat_map(|text| wrap(text, wide));
-        lines.map(width_of).max().unwrap_or(0)
-    }
-
     fn as_columns(&self, columns: &[(usize, usize)], width: Option<usize>) -> Vec<String> {
-        let columns = columns.iter().map(|(column, wide)| (*column, self.used(*column, *wide)));
-        let columns: Vec<(usize, usize)> = columns.collect();
-        let rule = |left: &str, line: &str, between: &str, right: &str| {
-            let parts: Vec<String> =
-                columns.iter().map(|(_, wide)| line.repeat(wide + 2)).collect();
-            format!("{left}{}{right}", parts.join(between))
-        };
-        let mut lines = vec![rule("┌", "─", "┬", "┐")];
-        self.draw_row(&mut lines, &self.names, &columns);
-        lines.push(rule("╞", "═", "╪", "╡"));
-        for row in &self.rows {
-            self.draw_row(&mut lines, row, &columns);
-        }
-        lines.push(rule("└", "─", "┴", "┘"));
+        let mut table = comfy_table::Table::new();
+        table.load_style(UTF8_FULL_CONDENSED).set_header(self.cells(&self.names, columns));
+        table.add_rows(self.rows.iter().map(|row| self.cells(row, columns)));
+        let mut lines: Vec<String> = table.lines().collect();
         let gone = (0..self.names.len()).filter(|column| !columns.iter().any(|it| it.0 == *column));
         let gone: Vec<&str> =
             gone.filter_map(|column| self.names.get(column)).map(|it| &**it).collect();
         if !gone.is_empty() {
             let text = format!("hidden columns: {}; use -o json", gone.join(", "));
-            lines.extend(wrap(&text, width.unwrap_or(USUAL_WIDTH)).into_iter().map(str::to_owned));
+            lines
+                .extend(wrap(&text, width.unwrap_or(USUAL_WIDTH)).into_iter().map(Cow::into_owned));
         }
         lines
     }
 
-    /// Adds the lines of a row: as many as its longest cell needs.
-    fn draw_row(&self, lines: &mut Vec<String>, row: &[String], columns: &[(usize, usize)]) {
-        let cells = columns.iter().map(|(column, wide)| {
+    /// The cells of a row in these columns, each wrapped to the width of its column.
+    fn cells(&self, row: &[String], columns: &[(usize, usize)]) -> Vec<Cell> {
+        let cell = |(column, wide): &(usize, usize)| {
             let text = row.get(*column).map_or("", |text| text);
-            let is_digits = !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit());
-            let is_number = is_digits && !self.data.contains(column);
-            (wrap(text, *wide), *wide, is_number)
-        });
-        let cells: Vec<_> = cells.collect();
-        let height = cells.iter().map(|(parts, ..)| parts.len()).max().unwrap_or(0);
-        for number in 0..height {
-            let cell = |(parts, wide, is_number): &(Vec<&str>, usize, bool)| {
-                let part = parts.get(number).copied().unwrap_or_default();
-                let rest = " ".repeat(wide.saturating_sub(width_of(part)));
-                if *is_number { format!(" {rest}{part} ") } else { format!(" {part}{rest} ") }
-            };
-            let parts: Vec<String> = cells.iter().map(cell).collect();
-            lines.push(format!("│{}│", parts.join("┆")));
-        }
+            let is_number =
+                text.bytes().all(|it| it.is_ascii_digit()) && !self.data.contains(column);
+            let alignment = if is_number { CellAlignment::Right } else { CellAlignment::Left };
+            Cell::new(wrap(text, *wide).join("\n")).set_alignment(alignment)
+        };
+        columns.iter().map(cell).collect()
     }
 
     /// A paragraph for each row. What does not fit beside its name stands below it.
     fn as_list(&self, width: usize) -> Vec<String> {
         let mut lines = Vec::new();
-        let widest = self.names.iter().map(|name| width_of(name)).max().unwrap_or(0);
+        let widest = self.names.iter().map(|name| name.width()).max().unwrap_or(0);
         for row in &self.rows {
             if !lines.is_empty() {
                 lines.push(String::new());
@@ -225,7 +205,8 @@ fn share(columns: &[(usize, Needs)], width: usize) -> Option<Vec<(usize, usize)>
 
 #[cfg(test)]
 mod tests {
-    use super::super::wrap::width_of;
+    use unicode_width::UnicodeWidthStr;
+
     use super::Table;
 
     fn keys() -> Table {
@@ -317,7 +298,7 @@ reachable  connection
         for width in 0..=130 {
             for table in [keys(), servers()] {
                 let text = table.fitted(Some(width));
-                let widest = text.lines().map(width_of).max().unwrap_or(0);
+                let widest = text.lines().map(str::width).max().unwrap_or(0);
                 assert!(widest <= width.max(18), "{widest} of {width}:\n{text}");
                 for word in table.rows.iter().flatten().filter(|text| text.contains(':')) {
                     assert!(text.contains(word.as_str()), "{word} is broken at {width}:\n{text}");
