@@ -1,8 +1,7 @@
 //! Keys and changes as JSON objects. The REST API and `kvctl -o json` print the same ones.
 
-use std::fmt::Write as _;
-
 use base64::prelude::{BASE64_STANDARD, Engine};
+use data_encoding::HEXLOWER;
 use kvstore::clock::utc_time;
 use kvstore::store::usage::{RowKind, Usage, UsageRow};
 use kvstore::store::{Content, EntryRef};
@@ -17,13 +16,7 @@ pub fn json_key(object: &mut Map<String, Value>, key: &[u8]) {
 pub fn json_bytes(object: &mut Map<String, Value>, name: &str, bytes: &[u8]) {
     let (name, text) = match str::from_utf8(bytes) {
         Ok(text) => (name.to_owned(), text.to_owned()),
-        Err(_) => {
-            let hex = bytes.iter().fold(String::new(), |mut hex, byte| {
-                let _ = write!(hex, "{byte:02x}");
-                hex
-            });
-            (format!("{name}_hex"), hex)
-        }
+        Err(_) => (format!("{name}_hex"), HEXLOWER.encode(bytes)),
     };
     object.insert(name, Value::String(text));
 }

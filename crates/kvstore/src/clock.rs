@@ -3,7 +3,8 @@
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use x509_parser::time::ASN1Time;
+use time::OffsetDateTime;
+use time::format_description::well_known::Rfc3339;
 
 /// The current time.
 #[must_use]
@@ -32,10 +33,8 @@ pub fn unix_now() -> i64 {
 /// Formats seconds since the Unix epoch as in RFC 3339: `2030-01-31T12:00:00Z`.
 #[must_use]
 pub fn utc_time(seconds: i64) -> String {
-    let Ok(time) = ASN1Time::from_timestamp(seconds) else { return format!("@{seconds}") };
-    let time = time.to_datetime();
-    let (hour, minute, second) = time.to_hms();
-    format!("{}T{hour:02}:{minute:02}:{second:02}Z", time.date())
+    let time = OffsetDateTime::from_unix_timestamp(seconds).ok();
+    time.and_then(|time| time.format(&Rfc3339).ok()).unwrap_or_else(|| format!("@{seconds}"))
 }
 
 /// The same for a time since the Unix epoch, with milliseconds.

@@ -3,11 +3,14 @@
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
+use data_encoding::HEXLOWER_PERMISSIVE;
+use kvhttp::json::json_key;
 use serde_json::{Map, Value};
 
 /// Takes the field `name`, or the same with `_hex`.
 pub(super) fn take_key(fields: &mut Map<String, Value>, name: &str) -> Result<Bytes, String> {
-    take_bytes(fields, name, &format!("{name}_hex"), from_hex)
+    let decode = |text: &str| HEXLOWER_PERMISSIVE.decode(text.as_bytes()).ok();
+    take_bytes(fields, name, &format!("{name}_hex"), decode)
 }
 
 /// Takes `value` or `value_b64`.
@@ -36,16 +39,9 @@ fn take_bytes(
     }
 }
 
-fn from_hex(text: &str) -> Option<Vec<u8>> {
-    let digit = |byte: &u8| char::from(*byte).to_digit(16);
-    let byte = |pair: &[u8]| u8::try_from(digit(pair.first()?)? * 16 + digit(pair.get(1)?)?).ok();
-    text.as_bytes().chunks(2).map(byte).collect()
-}
-
 /// An object with `key` or `key_hex`, as [`take_key`] reads it.
 pub(crate) fn key_json(key: &[u8]) -> Value {
-    let hex = || key.iter().map(|byte| format!("{byte:02x}")).collect::<String>();
-    let (name, text) =
-        str::from_utf8(key).map_or_else(|_| ("key_hex", hex()), |it| ("key", it.into()));
-    Value::Object(Map::from_iter([(name.to_owned(), text.into())]))
+    let mut object = Map::new();
+    json_key(&mut object, key);
+    object.into()
 }

@@ -9,6 +9,7 @@ mod tls;
 use std::io::{self, Write};
 use std::time::Duration;
 
+use data_encoding::HEXLOWER;
 use migration::names::{InitialMember, parse_initial_cluster};
 use ring::digest::{SHA256, digest};
 use tokio::time::{sleep, timeout};
@@ -111,8 +112,8 @@ async fn advance(client: &mut Client, token: &str, me: &InitialMember) -> io::Re
     entries.retain(|entry| entry.contains('='));
     if entries.len() < size && !entries.iter().any(is_mine) {
         let hash = digest(&SHA256, me.url.to_string().as_bytes());
-        let id: String = hash.as_ref().iter().take(8).map(|it| format!("{it:02x}")).collect();
-        client.put(&format!("{first}{id}"), &me.entries()).await?;
+        let id = HEXLOWER.encode(hash.as_ref());
+        client.put(&format!("{first}{id:.16}"), &me.entries()).await?;
         return Ok(Progress::Waiting(format!("registered {} at {}", me.name, me.url)));
     }
     entries.truncate(size);

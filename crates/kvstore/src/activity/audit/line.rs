@@ -2,6 +2,7 @@
 
 use std::fmt::Write;
 
+use data_encoding::HEXLOWER;
 use serde_json::{Map, Value, json};
 
 use crate::activity::description::{Description, Outcome};
@@ -85,7 +86,7 @@ fn keys_json(verb: &str, keys: &Keys) -> Value {
             Ok(text) => {
                 object.insert(name.into(), text.get(..text.floor_char_boundary(shown.len())).into())
             }
-            Err(_) => object.insert(format!("{name}_hex"), hex(shown).into()),
+            Err(_) => object.insert(format!("{name}_hex"), HEXLOWER.encode(shown).into()),
         };
         if shown.len() < whole.len() {
             object.insert("truncated".to_owned(), true.into());
@@ -100,13 +101,6 @@ fn keys_json(verb: &str, keys: &Keys) -> Value {
         }
     }
     object.into()
-}
-
-fn hex(bytes: &[u8]) -> String {
-    bytes.iter().fold(String::new(), |mut text, byte| {
-        let _ = write!(text, "{byte:02x}");
-        text
-    })
 }
 
 /// JSON allows some characters in a string that terminals and editors act on.
