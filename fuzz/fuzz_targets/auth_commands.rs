@@ -4,9 +4,10 @@
 #![no_main]
 
 use bytes::Bytes;
-use kvstore::store::{Action, FeatureLevel, SnapshotLoader, Store, StoreLimits};
+use kvstore::store::{Action, FeatureLevel, Store, StoreLimits};
 use kvstore::wire::Message;
 use kvstore::wire::auth::{AuthCall, Login};
+use raft::StateMachine;
 
 libfuzzer_sys::fuzz_target!(|data: &[u8]| {
     let mut store = Store::new(StoreLimits::default());
@@ -19,7 +20,8 @@ libfuzzer_sys::fuzz_target!(|data: &[u8]| {
         let entry = [&[4], caller, &[0, 0, 3, 0, 4], change].concat();
         let _ = store.execute(store.applied() + 1, &entry.into());
     }
-    let mut loader = SnapshotLoader::default();
-    store.records(|record| loader.take(record)).unwrap();
-    assert_eq!(loader.finish().unwrap().hash(), store.hash());
+    let mut snapshot = Vec::new();
+    Store::write(store.clone(), &mut snapshot).unwrap();
+    let restored = Store::restore(&mut &snapshot[..]).unwrap();
+    assert_eq!(restored.try_hash().unwrap(), store.try_hash().unwrap());
 });

@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
-use kvstore::client::{Client, ClientOptions, Endpoint, Redirect};
+use kvstore::{Client, Endpoint};
 
 use crate::cluster::{Cluster, eventually};
 
@@ -131,13 +131,8 @@ async fn write_all(
     let seen = Arc::new(Mutex::new(seen));
     let mut writers = tokio::task::JoinSet::new();
     for writer in 0..WRITERS {
-        let options = ClientOptions {
-            endpoints: endpoints.to_vec(),
-            cluster: None,
-            timeout: LIMIT,
-            redirect: Redirect::Follow,
-        };
-        let client = Client::new(options).expect("the options make sense");
+        let client = Client::builder().endpoints(endpoints.to_vec()).timeout(LIMIT).build();
+        let client = client.expect("the options make sense");
         let (stop, count, seen) = (Arc::clone(stop), Arc::clone(acknowledged), Arc::clone(&seen));
         writers.spawn(async move {
             let key = format!("gap/{writer}");

@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
-use kvstore::client::{Client, ClientOptions, Endpoint, Redirect};
+use kvstore::{Client, Endpoint};
 use serde_json::Value;
 
 use crate::cluster::Cluster;
@@ -111,8 +111,8 @@ async fn write(
     timeout: Duration,
     stop: &AtomicBool,
 ) -> Account {
-    let options = ClientOptions { endpoints, cluster: None, timeout, redirect: Redirect::Follow };
-    let client = Client::new(options).expect("the options of a load make sense");
+    let client = Client::builder().endpoints(endpoints).timeout(timeout).build();
+    let client = client.expect("the options of a load make sense");
     let mut account = Account::default();
     for number in 0_u64.. {
         if stop.load(Ordering::Relaxed) {
@@ -121,7 +121,7 @@ async fn write(
         let (key, value) = (format!("{LOAD_PREFIX}{writer}/{number:06}"), number.to_string());
         match client.set(key.as_bytes(), value.as_bytes()).await {
             Ok(_) => account.acknowledged.insert(key, value),
-            Err(error) if error.is_definite() => account.refused.insert(key, value),
+            Err(error) if error.nothing_happened() => account.refused.insert(key, value),
             Err(_) => account.unknown.insert(key, value),
         };
     }

@@ -8,8 +8,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
-use kvstore::client::{Client, ClientError, ClientOptions, Endpoint, Redirect, WriteOptions};
-use kvstore::store::{Condition, Operation};
+use kvstore::Client;
 
 use crate::cluster::eventually;
 
@@ -90,11 +89,8 @@ impl Register {
 }
 
 fn client(servers: &[SocketAddrV4]) -> Client {
-    let endpoint = |it: &SocketAddrV4| Endpoint { id: None, address: it.to_string() };
-    let endpoints = servers.iter().map(endpoint).collect();
-    let (timeout, redirect) = (Duration::from_secs(10), Redirect::Follow);
-    let options = ClientOptions { endpoints, cluster: None, timeout, redirect };
-    Client::new(options).expect("the options make sense")
+    let builder = Client::builder().endpoints(servers.iter().map(ToString::to_string));
+    builder.timeout(Duration::from_secs(10)).build().expect("the options make sense")
 }
 
 async fn write(shared: Arc<Shared>, servers: Vec<SocketAddrV4>) {
@@ -103,16 +99,13 @@ async fn write(shared: Arc<Shared>, servers: Vec<SocketAddrV4>) {
     while !shared.stop.load(Ordering::SeqCst) {
         value += 1;
         shared.begun.store(value, Ordering::SeqCst);
-        let text = value.to_string();
-        let (key, condition) = (KEY.as_bytes(), Condition::None);
-        let mut options = WriteOptions::default();
-        // A write of unknown end may yet happen, so the same one is tried until it has.
+        let mut request = None;
+        // A write with an unknown outcome may still be applied, so it is retried with its ID.
         loop {
-            let operation = Operation::Set { key, value: text.as_bytes(), condition };
-            match client.write(operation, options).await {
+            let set = client.set(KEY, value.to_string());
+            match request.into_iter().fold(set, kvstore::Set::request_id).await {
                 Ok(_) => break,
-                Err(ClientError::Unknown { request, .. }) => options.request = Some(request),
-                Err(_) => {}
+                Err(error) => request = error.request_id().or(request),
             }
             if shared.stop.load(Ordering::SeqCst) {
                 return;
@@ -127,7 +120,7 @@ async fn read(shared: Arc<Shared>, number: usize, server: SocketAddrV4) {
     while !shared.stop.load(Ordering::SeqCst) {
         let acknowledged = shared.acknowledged.load(Ordering::SeqCst);
         if let Ok(value) = client.get(KEY).await {
-            let text = value.found.map(|found| found.value).unwrap_or_default();
+            let text = value.map(|found| found.value).unwrap_or_default();
             let value = std::str::from_utf8(&text).ok().and_then(|text| text.parse().ok());
             let value: u64 = value.unwrap_or(0);
             assert!(

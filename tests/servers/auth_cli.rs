@@ -81,7 +81,6 @@ fn a_configuration_that_may_require_tls_never_leads_to_plaintext() {
     let client = ClientBuilder::from_config(&config).timeout(LIMIT).build().unwrap();
     let error = client.get("a").wait().unwrap_err();
     assert!(error.to_string().contains("does not use TLS"), "{error}");
-    assert!(kvstore::client::Client::new((&config).into()).is_err());
 
     let get = format!("kvctl -e {} get a --config", cluster.server("s1").address());
     fs::write(cluster.directory().join("bad.toml"), text + "typo = 1\n").unwrap();

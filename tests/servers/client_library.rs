@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use kvstore::blocking::{Wait, block_on};
 use kvstore::config::Config;
-use kvstore::server::{self, Event, Exposure, ServeOptions};
+use kvstore::server::{self, Event, Launch};
 use kvstore::testing::Cluster;
 use kvstore::{Client, Cursor, Error, ErrorKind, Fence, Op, RequestId, Revision};
 use tokio::runtime::{Builder, Runtime};
@@ -503,20 +503,12 @@ fn programs_without_a_runtime_wait_for_their_calls() {
 #[test]
 fn a_server_on_port_0_says_which_port_it_has() {
     let directory = tempfile::tempdir().unwrap();
-    let options = ServeOptions {
-        id: "s1".to_owned(),
-        config: Config::default(),
-        data: Some(directory.path().join("s1")),
-        address: Some("127.0.0.1:0".to_owned()),
-        listen: None,
-        join: None,
-        exposure: Exposure::LoopbackOnly,
-        is_temporary: true,
-    };
     for round in 0..2 {
         let (listening, listens) = mpsc::channel();
         let (stop, stopped) = tokio::sync::oneshot::channel::<()>();
-        let options = options.clone();
+        let mut options = Launch::new("s1".to_owned(), Config::default());
+        (options.data, options.is_temporary) = (Some(directory.path().join("s1")), true);
+        options.address = Some("127.0.0.1:0".to_owned());
         let server = std::thread::spawn(move || -> Result<(), String> {
             let events = Arc::new(move |event: &Event| {
                 if let Event::Listening { address, .. } = event {

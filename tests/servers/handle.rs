@@ -23,6 +23,7 @@ use kvstore::testing::Cluster;
 use kvstore::wire::admin::MemberChange;
 use kvstore::wire::lease::LeaseSubject;
 use kvstore::wire::request::Consistency;
+use model::InlineView;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 

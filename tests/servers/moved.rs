@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use kvstore::blocking::Wait;
-use kvstore::client::{Client, ClientOptions, Endpoint};
+use kvstore::{Client, Endpoint};
 use serde_json::Value;
 use verify::cluster::{Cluster, Settings, Shell, eventually};
 
@@ -72,21 +72,20 @@ fn servers_that_move_one_after_the_other_come_back_and_keep_their_clients() {
 fn an_idle_client_outlives_the_only_server_that_it_was_given() {
     let mut cluster = Cluster::started(KVCTL, 1);
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
-    let endpoints = vec![cluster.server("s1").address().to_string().into()];
-    let options = ClientOptions { endpoints, timeout: LIMIT, ..ClientOptions::default() };
-    let client = Client::new(options).unwrap();
-    runtime.block_on(client.set("a", "1")).unwrap();
+    let endpoints = vec![cluster.server("s1").address().to_string()];
+    let client = Client::builder().endpoints(endpoints).timeout(LIMIT).build().unwrap();
+    runtime.block_on(client.set("a", "1").into_future()).unwrap();
 
     let id = cluster.start_joining();
     cluster.kvctl(&["member", "add", &id, "--timeout", "20s"]).expect_code(0);
     wait_until_found(&cluster, &[&id]);
     eventually("the client to learn of the new member", LIMIT, || {
         runtime.block_on(async { tokio::time::sleep(Duration::from_millis(50)).await });
-        (client.endpoints().len() == 2).then_some(())
+        (client.cluster().endpoints().len() == 2).then_some(())
     });
     cluster.kvctl(&["member", "remove", "s1", "--yes", "--timeout", "20s"]).expect_code(0);
     cluster.server_mut("s1").stop();
-    runtime.block_on(client.set("a", "2")).unwrap();
+    runtime.block_on(client.set("a", "2").into_future()).unwrap();
 }
 
 /// As when containers are restarted one after the other as soon as the last one runs.
@@ -155,8 +154,7 @@ fn kill_with_uncommitted_entries(cluster: &mut Cluster) -> u64 {
         cluster.transfer_leadership("s1");
         runtime.block_on(async {
             let endpoints = vec![endpoint.clone()];
-            let options = ClientOptions { endpoints, timeout: LIMIT, ..ClientOptions::default() };
-            let client = Client::new(options).unwrap();
+            let client = Client::builder().endpoints(endpoints).timeout(LIMIT).build().unwrap();
             client.set("a", "old").await.unwrap();
             followers.iter().for_each(|server| server.pause());
             let mut writes = tokio::task::JoinSet::new();
@@ -165,7 +163,7 @@ fn kill_with_uncommitted_entries(cluster: &mut Cluster) -> u64 {
                 writes.spawn(async move { client.set(format!("lost{number}"), "").await });
             }
             for _ in 0..100 {
-                let status = client.status(&endpoint).await.ok()?;
+                let status = client.cluster().status_of(&endpoint).await.ok()?;
                 if status.durable >= status.commit + ENTRIES {
                     return Some(status.durable);
                 }

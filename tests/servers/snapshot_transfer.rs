@@ -17,7 +17,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
-use kvstore::client::{Client, ClientOptions, Endpoint};
+use kvstore::{Client, Endpoint};
 use serde_json::Value;
 use verify::cluster::{Cluster, Settings, eventually};
 use verify::gap::percentile;
@@ -57,13 +57,9 @@ fn block_on<T>(future: impl Future<Output = T>) -> T {
 
 /// Fills the state with `count` keys that begin with `prefix`.
 fn fill(addresses: &[SocketAddrV4], prefix: &str, count: u64) {
-    let options = ClientOptions {
-        endpoints: endpoints(addresses),
-        timeout: LIMIT,
-        ..ClientOptions::default()
-    };
     block_on(async {
-        let client = Client::new(options).expect("the options make sense");
+        let client = Client::builder().endpoints(endpoints(addresses)).timeout(LIMIT).build();
+        let client = client.expect("the options make sense");
         let mut writes = tokio::task::JoinSet::new();
         for at in 0..count {
             let (client, mut key) = (client.clone(), format!("{prefix}/{at:06}").into_bytes());
@@ -128,8 +124,8 @@ async fn write(
     stop: &AtomicBool,
     count: &AtomicU64,
 ) -> Vec<Duration> {
-    let options = ClientOptions { endpoints, timeout: LIMIT, ..ClientOptions::default() };
-    let client = Client::new(options).expect("the options make sense");
+    let client = Client::builder().endpoints(endpoints).timeout(LIMIT).build();
+    let client = client.expect("the options make sense");
     let mut times = Vec::new();
     while !stop.load(Ordering::Relaxed) {
         let begun = Instant::now();

@@ -6,7 +6,8 @@ use std::path::PathBuf;
 use std::process::Command;
 use std::time::Duration;
 
-use kvstore::client::{Client, ClientOptions, Endpoint, Redirect, SnapshotStream};
+use kvstore::Client;
+use kvstore::client::SnapshotStream;
 use kvstore::wire::Consistency;
 use serde_json::Value;
 use verify::cluster::{Cluster, Run, clean_command, eventually, expect_refusal, run};
@@ -185,10 +186,8 @@ fn with_mebibytes(count: u64) -> Cluster {
 /// Begins to read the state and stops there.
 async fn begin(cluster: &Cluster) -> SnapshotStream {
     let address = cluster.server("s1").address().to_string();
-    let endpoints = vec![Endpoint { id: None, address }];
-    let (timeout, redirect) = (Duration::from_secs(20), Redirect::Follow);
-    let options = ClientOptions { endpoints, cluster: None, timeout, redirect };
-    let client = Client::new(options).expect("the options make sense");
+    let client = Client::builder().endpoints([address]).timeout(Duration::from_secs(20)).build();
+    let client = client.expect("the options make sense").cluster();
     let mut stream = client.snapshot(Consistency::Linearizable).await.expect("a server answers");
     stream.next().await.expect("it begins").expect("it is not empty");
     stream

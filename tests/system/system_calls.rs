@@ -3,7 +3,7 @@
 
 use std::time::{Duration, Instant};
 
-use kvstore::client::{Client, ClientOptions, Endpoint};
+use kvstore::Client;
 use tokio::runtime::Builder;
 use tokio::task::JoinSet;
 use verify::cluster::{Cluster, Settings};
@@ -66,13 +66,9 @@ fn story() {
 /// What the leader and a follower call for each batch of so many requests.
 fn prices(cluster: &Cluster, together: u64) -> [Price; 2] {
     let (leader, follower) = (cluster.leader(), cluster.follower());
-    let endpoint = Endpoint::from(cluster.server(&leader).address().to_string().as_str());
-    let options = ClientOptions {
-        endpoints: vec![endpoint],
-        timeout: Duration::from_secs(30),
-        ..ClientOptions::default()
-    };
-    let client = Client::new(options).expect("the options make sense");
+    let endpoint = cluster.server(&leader).address().to_string();
+    let client = Client::builder().endpoints([endpoint]).timeout(Duration::from_secs(30)).build();
+    let client = client.expect("the options make sense");
     let runtime = Builder::new_current_thread().enable_all().build().expect("it can be built");
     let batch = || {
         runtime.block_on(async {

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use kvstore::client::Redirect;
-use kvstore::config::{Config, FullConfig, Source, parse_address};
+use kvstore::config::{Config, Source, parse_address};
 use kvstore::{Client, Endpoint, Fence, Revision};
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use serde_json::{Value, json};
@@ -415,11 +415,6 @@ fn has_input(input: &io::Stdin) -> io::Result<bool> {
 }
 
 impl Global {
-    /// Finds and reads the configuration.
-    pub(crate) fn configuration(&self) -> Result<Config, Failure> {
-        self.full_configuration().map(Config::from)
-    }
-
     /// What is wrong with a `--config` that was typed, but is not used because there are endpoints.
     fn ignored_config_problem(&self) -> Option<String> {
         let is_ignored = self.invocation.config.is_some() && !self.endpoints.is_empty();
@@ -431,9 +426,9 @@ impl Global {
         Config::load(path).err().map(|error| error.to_string())
     }
 
-    /// The same, with the settings that only a server needs.
-    pub(crate) fn full_configuration(&self) -> Result<FullConfig, Failure> {
-        FullConfig::discover(self.config.as_deref()).map_err(|error| {
+    /// Finds and reads the configuration.
+    pub(crate) fn configuration(&self) -> Result<Config, Failure> {
+        Config::discover(self.config.as_deref()).map_err(|error| {
             let failure = Failure::from_text(Exit::Usage, &error.to_string());
             match &self.config {
                 Some(_) if self.invocation.config.is_none() => {

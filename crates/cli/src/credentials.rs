@@ -52,7 +52,7 @@ impl Credentials {
         let mut args = CredentialArgs { login: None, password: None, ..global.credentials.clone() };
         let config = config_with_tls(global.config.as_deref())?;
         let has_key = |pair: &&KeyPairPaths| pair.key.path(id).exists();
-        if let Some(tls) = config.as_ref().and_then(Config::tls)
+        if let Some(tls) = config.as_ref().and_then(|config| config.tls.as_ref())
             && tls.transition != Some(Transition::DialPlaintext)
             && let Some(own) = tls.identity.as_ref().filter(has_key)
             && tls.client.as_ref().filter(has_key).is_none()
@@ -96,7 +96,7 @@ impl Credentials {
         }
         // An invalid file is reported before the prompt for the password.
         let mut template = builder.build().map_err(|error| {
-            let tls = config.and_then(|config| config.tls());
+            let tls = config.and_then(|config| config.tls.as_ref());
             match args.cert.is_none() && tls.is_some_and(|tls| tls.client.is_some()) {
                 true => Failure::from(error).hint(CONFIGURED_CERTIFICATE_HINT),
                 false => Failure::from(error),

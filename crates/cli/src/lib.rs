@@ -30,8 +30,6 @@
 //! configuration. The `migration` crate converts etcd's data. Continuous backups, imports and the
 //! supervision of a locked command are in this crate, and have no Rust API.
 
-#![cfg_attr(test, allow(clippy::disallowed_methods, reason = "most tests have no value files"))]
-
 mod args;
 mod backup;
 mod bench;

@@ -27,8 +27,6 @@
 //!
 //! The server completes the TLS handshake before it passes a connection on.
 
-#![cfg_attr(test, allow(clippy::disallowed_methods, reason = "most tests have no value files"))]
-
 #[doc(hidden)]
 pub mod activity;
 mod browser;

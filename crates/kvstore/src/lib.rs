@@ -10,12 +10,12 @@
 //! | `client` | [`Client`] and [`blocking`] |
 //! | `tls` | TLS for [`Client`] |
 //! | `service` | the store and the request logic of a server, without its I/O, for simulation |
-//! | `server` | the [`server`] |
+//! | `server` | the `server` |
 //! | `testing` | servers that run inside a test's process |
 //! | `tracing` | events for connections and retries |
 //!
-//! The other modules are public for servers, tools and tests in other crates. [`client`] is the API
-//! of the first release, which remains supported.
+//! Only the items that this page lists are an API for users. The hidden modules are public for the
+//! other crates of kvctl and for its tests, and can change in any release.
 //!
 //! # How it works
 //!
@@ -37,14 +37,14 @@
 //!
 //! # Reading order
 //!
-//! 1. [`store`]: what a command does. It is deterministic.
-//! 2. [`wire`]: frames and messages.
+//! 1. `store`: what a command does. It is deterministic.
+//! 2. `wire`: frames and messages.
 //! 3. `service`: what a server does with a request, including forwarding it to the leader.
 //! 4. `frontend`: client connections, I/O threads and watches.
-//! 5. [`peer_identity`]: whether a server accepts the messages of another.
-//! 6. [`server`]: the event loop that joins the service, the peers and the replica.
-//! 7. [`client`]: the transport below [`Client`], which finds the leader and retries safely.
-//! 8. [`config`]: the file that servers and clients share.
+//! 5. `peer_identity`: whether a server accepts the messages of another.
+//! 6. `server`: the event loop that joins the service, the peers and the replica.
+//! 7. `client`: the transport below [`Client`], which finds the leader and retries safely.
+//! 8. `config`: the file that servers and clients share.
 //!
 //! # Limitations
 //!
@@ -54,7 +54,6 @@
 
 // Parts of the service layer are called only by the server's event loop.
 #![cfg_attr(all(feature = "service", not(feature = "server")), allow(dead_code, unused_imports))]
-#![cfg_attr(test, allow(clippy::disallowed_methods, reason = "most tests have no value files"))]
 
 #[cfg(all(feature = "server", not(unix)))]
 compile_error!(
@@ -62,11 +61,16 @@ compile_error!(
      default-features = false, features = [\"client\"]"
 );
 
+// The shorthands of the reference model's package name this crate.
+#[cfg(test)]
+extern crate self as kvstore;
+
 #[cfg(feature = "server")]
 mod activity;
 #[cfg(feature = "client")]
 mod api;
 #[cfg(feature = "client")]
+#[doc(hidden)]
 pub mod client;
 #[cfg(feature = "tls")]
 #[doc(hidden)]
@@ -74,7 +78,7 @@ pub mod clock;
 #[cfg(feature = "service")]
 #[doc(hidden)]
 pub mod comparison;
-mod compat;
+#[doc(hidden)]
 pub mod config;
 #[cfg(feature = "server")]
 #[doc(hidden)]
@@ -92,6 +96,10 @@ pub mod forward;
 #[cfg(feature = "server")]
 #[doc(hidden)]
 pub mod frontend;
+#[cfg(all(test, feature = "service"))]
+#[path = "../../../tests/model/src/inline.rs"]
+#[allow(unreachable_pub, reason = "its own package exports it")]
+mod inline;
 #[cfg(feature = "service")]
 #[doc(hidden)]
 pub mod leader;
@@ -103,12 +111,15 @@ pub mod memory_limit;
 #[doc(hidden)]
 pub mod metrics;
 #[cfg(feature = "service")]
+#[doc(hidden)]
 pub mod peer_identity;
 #[cfg(feature = "server")]
+#[doc(hidden)]
 pub mod server;
 #[cfg(feature = "service")]
 #[doc(hidden)]
 pub mod service;
+#[doc(hidden)]
 pub mod store;
 #[cfg(feature = "testing")]
 pub mod testing;
@@ -120,6 +131,7 @@ mod transport;
 #[cfg(feature = "service")]
 #[doc(hidden)]
 pub mod value_files;
+#[doc(hidden)]
 pub mod wire;
 
 #[cfg(feature = "client")]
@@ -134,12 +146,10 @@ pub use api::{
 #[doc(hidden)]
 pub use api::{Cluster, credentials, holder, holder_clock};
 #[cfg(feature = "client")]
+#[doc(inline)]
 pub use client::{Endpoint, RequestId};
-#[cfg(feature = "server")]
-#[doc(hidden)]
-pub use compat::server::{meeting, read_contents};
-#[cfg(feature = "service")]
-pub use machine::read_summary;
+#[doc(inline)]
+pub use config::{Config, ConfigError};
 #[cfg(feature = "server")]
 #[doc(hidden)]
 pub use machine::replay::Replay;
@@ -148,9 +158,14 @@ pub use machine::replay::Replay;
 pub use machine::snapshot_keys::read_keys;
 #[cfg(feature = "service")]
 #[doc(hidden)]
-pub use machine::{read_intact_state, read_saved_state, read_state_version, write_imported};
+pub use machine::{
+    read_intact_state, read_saved_state, read_state_version, read_summary, write_imported,
+};
+#[doc(inline)]
 pub use store::auth::{AuthError, Permission, PermissionKind};
+#[doc(inline)]
 pub use store::txn::Relation;
+#[doc(inline)]
 pub use store::{Fence, Keys, LeaseId, ParseFenceError, ParseLeaseIdError, Revision};
 
 /// The default of `[limits] cache`. The page cache of the operating system serves the other reads.

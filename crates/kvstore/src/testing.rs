@@ -27,7 +27,7 @@ use raft::node;
 use tempfile::TempDir;
 use tokio::sync::oneshot;
 
-use crate::config::{Config, Fsync, RaftConfig, ServerEntry, WalConfig};
+use crate::config::{Config, Fsync, RaftConfig, ServerConfig};
 use crate::frontend::Handle;
 use crate::server::{self, Event, Launch, ServeError};
 use crate::{Client, Error};
@@ -52,7 +52,6 @@ pub struct Cluster {
     servers: Vec<TestServer>,
     events: Arc<ServerEvents>,
     client: Client,
-    io_threads: Option<u64>,
     // Declared behind the servers, which end before their data goes.
     directory: TempDir,
 }
@@ -187,27 +186,28 @@ impl Cluster {
         let directory = directory.map_err(|error| failed("create a directory", &error))?;
         let addresses = free_addresses(servers).map_err(|error| failed("find a port", &error))?;
         let entries = addresses.into_iter().zip(1..);
-        let config = Config {
-            cluster: "test".to_owned(),
-            servers: entries
-                .map(|(address, number)| ServerEntry { id: format!("s{number}"), address })
-                .collect(),
-            raft: RaftConfig {
-                heartbeat: Duration::from_millis(25),
-                election: Duration::from_millis(250)..=Duration::from_millis(500),
-                fsync: Fsync::UnsafeNever,
-                ..RaftConfig::default()
-            },
-            wal: WalConfig { segment_bytes: 8 << 20, ..WalConfig::default() },
-            ..Config::default()
+        let mut config = Config::default();
+        config.cluster = "test".to_owned();
+        config.servers = Vec::from_iter(entries.map(|(address, number)| ServerConfig {
+            id: format!("s{number}"),
+            address,
+            ..ServerConfig::default()
+        }));
+        config.raft = RaftConfig {
+            heartbeat: Duration::from_millis(25),
+            election: Duration::from_millis(250)..=Duration::from_millis(500),
+            fsync: Fsync::UnsafeNever,
+            ..RaftConfig::default()
         };
+        config.wal.segment_bytes = 8 << 20;
+        config.node.io_threads = io_threads;
         let ids = config.servers.iter().map(|server| server.id.clone());
         let servers = ids.map(|id| TestServer { id, running: None }).collect();
         let endpoints = config.servers.iter().map(|server| server.address.as_str());
         let client = Client::builder().endpoints(endpoints).timeout(PATIENCE).build();
         let client = client.map_err(StartError::Other)?;
         let events = Arc::default();
-        let mut cluster = Cluster { config, servers, events, client, io_threads, directory };
+        let mut cluster = Cluster { config, servers, events, client, directory };
         cluster.start_all()?;
         Ok(cluster)
     }
@@ -300,8 +300,7 @@ impl Cluster {
 
     fn start_all(&mut self) -> Result<(), StartError> {
         for server in self.servers.iter_mut().filter(|server| server.running.is_none()) {
-            let mut launch = Launch::new(server.id.clone(), self.config.clone().into());
-            launch.config.node.io_threads = self.io_threads;
+            let mut launch = Launch::new(server.id.clone(), self.config.clone());
             launch.data = Some(self.directory.path().join(&server.id));
             launch.is_temporary = true;
             server.running = Some(run(launch, &self.events)?);

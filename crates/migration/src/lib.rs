@@ -15,8 +15,6 @@
 //! The file formats are in `etcdfile`, the rules of the agreement in [`raft::takeover`], and the
 //! replay of etcd's requests in `kvhttp`. The `kvctl` program translates etcd's flags, and prints.
 
-#![cfg_attr(test, allow(clippy::disallowed_methods, reason = "most tests have no value files"))]
-
 pub mod database;
 pub mod names;
 pub mod takeover;

@@ -210,7 +210,6 @@
 //! which test covers each rule.
 
 pub mod bootstrap;
-mod compat;
 pub mod driver;
 pub mod node;
 pub mod replica;
@@ -222,8 +221,6 @@ pub mod wire;
 
 pub use bootstrap::{BootstrapRunner, ClusterId};
 pub use bytes::Bytes;
-#[doc(hidden)]
-pub use compat::{founding, newcomer, newcomer::Newcomer};
 pub use driver::{Driver, Input};
 pub use replica::{Replica, Transport};
 #[doc(hidden)]

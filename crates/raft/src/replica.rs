@@ -32,8 +32,6 @@ use crate::node::{
 use crate::state_machine::StateMachine;
 use crate::storage::{Floor, LogError, LogStore, ReadBack, StartupState, WriteMode};
 
-#[doc(hidden)]
-pub use crate::compat::replica::*;
 pub use fatal::Fatal;
 pub use job::{Job, JobDone};
 #[doc(hidden)]

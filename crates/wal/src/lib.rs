@@ -99,7 +99,6 @@ mod capacity;
 mod checked_reader;
 mod commit;
 mod committer;
-mod compat;
 mod copy_on_write;
 pub mod disk;
 mod dump;
@@ -147,8 +146,6 @@ mod wal;
 pub use backup::{Backup, BackupError};
 pub use commit::{Flush, FlushDone};
 pub use committer::{CommitOutcome, Committer};
-#[doc(hidden)]
-pub use compat::{Check, Ending};
 pub use disk::{Disk, File, Lock};
 pub use dump::{Item, Payload, Record};
 pub use entries::{Entries, EntriesError, Reader};

@@ -3,13 +3,12 @@
 //! directory and says what is to be done with it.
 
 use std::fs;
-use std::net::Ipv4Addr;
+use std::net::{Ipv4Addr, SocketAddrV4};
 use std::os::unix::process::ExitStatusExt;
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use std::time::Duration;
 
-use kvstore::client::{Client, ClientError, ClientOptions, Endpoint, Redirect, WriteOptions};
 use kvstore::store::command::Command;
 use kvstore::store::{Condition, Operation};
 use kvstore::wire::request::{Request, Route, Write};
@@ -137,15 +136,9 @@ fn alone(_: &str, cluster: &mut Cluster) -> String {
         ok(&["del", key, "--if-rev", &set["revision"].to_string()]);
     }
     let address = cluster.server("s1").address();
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-    let written = runtime.expect("a runtime").block_on(delete_if(&address.to_string()));
-    written.expect("the server answers");
-    let operation =
-        Operation::Set { key: b"bytes", value: b"\0\xff\n", condition: Condition::None };
-    let command = Command { session: None, operation }.to_bytes();
-    let mut raw = Raw::welcomed(address);
-    raw.send_requests([&Request::Write(Write { timeout_ms: 9000, route: Route::Any, command })]);
-    raw.next_frame().expect("the server answers");
+    delete_if(address);
+    let set = Operation::Set { key: b"bytes", value: b"\0\xff\n", condition: Condition::None };
+    write_raw(&mut Raw::welcomed(address), set);
     ok(&["snapshot", "save", &cluster.directory().join("saved.snapshot").to_string_lossy()]);
     cluster.server_mut("s1").stop();
     let saved = "run snapshot verify $DIR/saved.snapshot -o json\n\
@@ -158,18 +151,20 @@ fn alone(_: &str, cluster: &mut Cluster) -> String {
 }
 
 /// Conditions that the command line does not offer.
-async fn delete_if(address: &str) -> Result<(), ClientError> {
-    let client = Client::new(ClientOptions {
-        endpoints: vec![Endpoint::from(address)],
-        cluster: None,
-        timeout: LIMIT,
-        redirect: Redirect::Follow,
-    })?;
+fn delete_if(address: SocketAddrV4) {
+    let mut raw = Raw::welcomed(address);
     for condition in [Condition::Absent, Condition::Value(b"1"), Condition::None] {
-        client.set("d", "1").await?;
-        client.write(Operation::Delete { key: b"d", condition }, WriteOptions::default()).await?;
+        let set = Operation::Set { key: b"d", value: b"1", condition: Condition::None };
+        for operation in [set, Operation::Delete { key: b"d", condition }] {
+            write_raw(&mut raw, operation);
+        }
     }
-    Ok(())
+}
+
+fn write_raw(raw: &mut Raw, operation: Operation<'_>) {
+    let command = Command { session: None, operation }.to_bytes();
+    raw.send_requests([&Request::Write(Write { timeout_ms: 9000, route: Route::Any, command })]);
+    raw.next_frame().expect("the server responds");
 }
 
 /// Writes until there is a snapshot, and a little behind it.

@@ -13,6 +13,7 @@
 )]
 
 mod coverage;
+mod inline;
 mod intercepted_disk;
 pub mod linearizability;
 mod store;
@@ -20,6 +21,7 @@ mod store;
 mod store_test;
 
 pub use coverage::Coverage;
+pub use inline::{InlineStore, InlineView, InlineWatch};
 pub use intercepted_disk::{InterceptedDisk, OpenValueFile};
 pub use store::*;
 

@@ -10,6 +10,7 @@ use kvstore::wire::request::Order;
 use proptest::prelude::*;
 
 use crate::{ALL_KEYS, StoreModel};
+use crate::{InlineStore, InlineView};
 
 const LIMITS: StoreLimits = StoreLimits {
     live_bytes_max: 24,

@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 
 use kvstore::store::{KeyRange, KeyVersion, Order, Store};
 use kvstore::{Client, Compare, KeyValue, LeaseId, Op, Revision};
+use model::InlineView;
 use raft::storage::SnapshotFile;
 use tokio::runtime::Runtime;
 use verify::cluster::{Cluster, eventually};

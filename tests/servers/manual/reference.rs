@@ -62,12 +62,12 @@ fn every_configuration_key_is_described() {
 fn the_documented_defaults_are_the_defaults() {
     let page = Page::read("docs/reference/CONFIGURATION.md");
     let (shown, default) = (configurations(&page).remove(0), Config::default());
-    assert_eq!(shown.history(), default.history());
-    assert_eq!(shown.cluster_exists(), default.cluster_exists());
-    let next_to_page = Path::new("docs/reference").join(default.data.directory("s1"));
-    assert_eq!(shown.data.directory("s1"), next_to_page);
-    let rest = Config { source: default.source.clone(), data: default.data.clone(), ..shown };
-    assert_eq!(rest, default);
+    let next_to_page = Path::new("docs/reference").join(default.node.data.directory("s1"));
+    assert_eq!(shown.node.data.directory("s1"), next_to_page);
+    assert_eq!(shown.node.cluster_exists, default.node.cluster_exists);
+    assert_eq!((&shown.cluster, &shown.servers), (&default.cluster, &default.servers));
+    assert_eq!((&shown.raft, &shown.wal), (&default.raft, &default.wal));
+    assert_eq!((&shown.limits, shown.history), (&default.limits, default.history));
 
     let example = page.blocks().remove(0).text;
     for (key, value) in example.lines().filter_map(|line| line.split_once(" = ")) {
@@ -88,8 +88,8 @@ fn the_documented_limits_are_the_limits() {
         ("Value size", command.value_bytes_max.into()),
         ("Request size", command.command_bytes_max.into()),
         ("Current data", limits.live_bytes_max_at(store::FeatureLevel::SUPPORTED)),
-        ("History size", config.history().bytes_max),
-        ("History age", config.history().age_max.as_secs()),
+        ("History size", config.history.bytes_max),
+        ("History age", config.history.age_max.as_secs()),
         ("Transaction list length", store::txn::TXN_LIST_MAX as u64),
         ("Compared keys", store::txn::COMPARED_KEYS_MAX),
         ("Leases", store::LEASES_MAX),

@@ -4,8 +4,8 @@ use std::net::SocketAddrV4;
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, mpsc};
 use std::{env, io, thread};
 
-use kvstore::config::{Config, Fsync, HttpAddress, ServerEntry};
-use kvstore::server::{Event, HttpLaunch, Launch, ServeError, serve_launch};
+use kvstore::config::{Config, Fsync, HttpAddress, ServerConfig};
+use kvstore::server::{Event, HttpLaunch, Launch, ServeError, serve};
 use kvstore::value_files::ValueOptions;
 use model::InterceptedDisk;
 use serde_json::{Value, json};
@@ -123,12 +123,13 @@ impl Server {
     fn start_with(inline_bytes_max: u64) -> Server {
         let [native, http] = free_addresses(2)[..] else { unreachable!() };
         let (directory, store) = (TempDir::new().unwrap(), Arc::<TestStore>::default());
-        let servers = vec![ServerEntry { id: "s1".to_owned(), address: native.to_string() }];
-        let mut config = Config { cluster: "test".to_owned(), servers, ..Config::default() };
+        let (mut config, id, address) = (Config::default(), "s1".to_owned(), native.to_string());
+        config.cluster = "test".to_owned();
+        config.servers = vec![ServerConfig { id, address, ..ServerConfig::default() }];
         config.raft.fsync = Fsync::UnsafeNever;
         config.wal.segment_bytes = 8 << 20;
 
-        let mut launch = Launch::new("s1".to_owned(), config.into());
+        let mut launch = Launch::new("s1".to_owned(), config);
         // Without I/O threads, a load on a worker would stop the event loop.
         let io_threads = env::var("KVCTL_IO_THREADS").map_or(0, |it| it.parse().unwrap());
         launch.config.node.io_threads = Some(io_threads);
@@ -150,7 +151,7 @@ impl Server {
         let ((running, stopped), (ended, result)) = (oneshot::channel(), mpsc::channel());
         let shutdown = async { drop(stopped.await) };
         thread::spawn(move || {
-            ended.send(serve_launch(launch, Arc::new(|_: &Event| {}), shutdown)).ok();
+            ended.send(serve(launch, Arc::new(|_: &Event| {}), shutdown)).ok();
         });
         let (gateway, running, result) = (Gateway { address: http }, Some(running), result.into());
         let server = Server { store, native, gateway, running, result, _directory: directory };

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use kvstore::store::{Action, Applied, Store};
+use model::InlineStore;
 use raft::node::{
     Configuration, Envelope, Event, Index, Member, Message, Node, Position, Term, Voter,
 };

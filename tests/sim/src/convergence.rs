@@ -3,6 +3,7 @@
 //! same state and serve; and a cold start of all must lead to that state again.
 
 use kvstore::store::Store;
+use model::InlineStore;
 use raft::StateMachine;
 use raft::node::{Configuration, Index, Learner, LearnerPlan, Member, Node, Term};
 

@@ -8,6 +8,7 @@ use kvstore::service::{Operation, ResponseBody, Scope, ServiceError};
 use kvstore::store::watch::{WatchFilter, WatchPage};
 use kvstore::store::{FeatureLevel, HistoryPosition, PageBudget, Rejection, Revision};
 use kvstore::wire::request::Consistency;
+use model::InlineWatch;
 use raft::node::Index;
 use wal::sim_disk::Random;
 

@@ -238,14 +238,11 @@ fn stopped_follower() {
 
 /// Writes one key through one client, some requests at a time.
 fn write_often(cluster: &Cluster, value: &[u8], count: usize) {
-    use kvstore::client::{Client, ClientOptions, Endpoint};
-    let address = |it: &verify::cluster::Server| it.address().to_string();
-    let endpoints =
-        cluster.servers().iter().map(|it| Endpoint { id: None, address: address(it) }).collect();
+    let endpoints = cluster.servers().iter().map(|it| it.address().to_string());
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     runtime.expect("a runtime can be built").block_on(async {
-        let options = ClientOptions { endpoints, timeout: LIMIT, ..ClientOptions::default() };
-        let client = Client::new(options).expect("the options make sense");
+        let client = kvstore::Client::builder().endpoints(endpoints).timeout(LIMIT).build();
+        let client = client.expect("the options make sense");
         let mut writes = tokio::task::JoinSet::new();
         for _ in 0..count {
             let (client, value) = (client.clone(), value.to_vec());

@@ -28,16 +28,14 @@ pub fn import_circles(files: &[Source], folder: &str) -> Vec<Violation> {
     violations
 }
 
-/// Top-level modules of the crate in `folder`, such as `crates/cli/src/`, that need each other. The
-/// crate's root and the module `compat`, whose items are exported at their released paths, are
-/// exempt.
+/// Top-level modules of the crate in `folder`, such as `crates/cli/src/`, that need each other.
 pub fn module_cycles(files: &[Source], folder: &str) -> Vec<Violation> {
     let mut uses = Vec::new();
     for file in files {
         let Some(path) = file.path().strip_prefix(folder) else { continue };
         let module = path.split(['/', '.']).next().unwrap_or_default();
         let code = file.product_lines().filter(|(_, line)| !line.trim().starts_with("//"));
-        for (number, line) in code.filter(|_| !["lib", "compat"].contains(&module)) {
+        for (number, line) in code {
             let named = line.split("crate::").skip(1).flat_map(modules_in);
             uses.extend(named.filter(|it| *it != module).map(|it| (file, module, number, it)));
         }

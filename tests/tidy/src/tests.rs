@@ -193,8 +193,7 @@ fn top_level_modules_that_need_each_other_are_found() {
     let files = [
         file("a/one.rs", "use crate::a::two;\nuse crate::{d, b};\n"),
         file("b.rs", "fn f() { crate::a::g() }\n"),
-        file("d.rs", "/// See [`crate::a`].\nuse crate::compat::Old;\n"),
-        file("compat.rs", "use crate::d::New;\n"),
+        file("d.rs", "/// See [`crate::a`].\n"),
     ];
     let found = super::module_cycles(&files, "crates/x/src/").into_iter().map(|it| it.file);
     assert_eq!(Vec::from_iter(found), ["crates/x/src/a/one.rs", "crates/x/src/b.rs"]);

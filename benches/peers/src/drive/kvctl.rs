@@ -3,9 +3,8 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use kvstore::client::{Client, ClientOptions, Endpoint};
 use kvstore::wire::response::ServerRole;
-use kvstore::{Keys, Watcher};
+use kvstore::{Client, Endpoint, Keys, Watcher};
 use load::Result;
 
 use crate::system::{PREFIX, System, name};
@@ -15,14 +14,13 @@ use crate::watch::Watch;
 pub(crate) struct Kvctl(Client);
 
 fn client(endpoints: Vec<Endpoint>) -> Result<Client> {
-    let timeout = Duration::from_secs(10);
-    Ok(Client::new(ClientOptions { endpoints, timeout, ..ClientOptions::default() })?)
+    Ok(Client::builder().endpoints(endpoints).timeout(Duration::from_secs(10)).build()?)
 }
 
 impl System for Kvctl {
     async fn leader(endpoints: &[String]) -> Result<Option<usize>> {
         let client = client(endpoints.iter().map(|it| Endpoint::from(it.as_str())).collect())?;
-        let status = client.cluster_status().await;
+        let status = client.cluster().status().await;
         let leader = status.find(ServerRole::Leader).map(|endpoint| endpoint.address.clone());
         Ok(leader.and_then(|leader| endpoints.iter().position(|endpoint| *endpoint == leader)))
     }
@@ -40,13 +38,13 @@ impl System for Kvctl {
     }
 
     async fn get(&self, key: u64) -> Result<Option<Bytes>> {
-        Ok(self.0.get(name(key)).await?.found.map(|found| found.value))
+        Ok(self.0.get(name(key)).await?.map(|found| found.value))
     }
 }
 
 impl Watch for Watcher {
     async fn begin(endpoint: &str) -> Result<Watcher> {
-        Ok(kvstore::Client::connect(endpoint)?.watch(Keys::prefix(PREFIX)).await?)
+        Ok(Client::connect(endpoint)?.watch(Keys::prefix(PREFIX)).await?)
     }
 
     async fn receive(&mut self, mut record: impl FnMut(u64, &[u8]) -> Result<()>) -> Result<()> {

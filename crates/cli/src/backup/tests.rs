@@ -141,8 +141,8 @@ impl Cluster {
             let restored = restore(archive, target);
             let (replay, found) = restored.unwrap_or_else(|it| panic!("{target:?}: {it}"));
             assert_eq!(
-                (replay.store().hash(), found),
-                (self.states[index as usize].hash(), moment)
+                (replay.store().try_hash().unwrap(), found),
+                (self.states[index as usize].try_hash().unwrap(), moment)
             );
         }
     }

@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use kvstore::clock;
-use kvstore::config::{CONFIG_FILE, FullConfig, Source};
+use kvstore::config::{CONFIG_FILE, Config, Source};
 use serde_json::{Value, json};
 
 use crate::args::{CertCommand, CertFileArgs, Global, IssueArgs};
@@ -26,14 +26,14 @@ const CA_DAYS: u32 = 3650;
 
 /// `kvctl cert`.
 pub(crate) fn run(global: &Global, command: CertCommand) -> Result<(), Failure> {
-    let config = global.full_configuration()?;
+    let config = global.configuration()?;
     match command {
         CertCommand::Init(args) => init(global, &config, &args),
         CertCommand::Issue(args) => issue(global, &config, &args),
     }
 }
 
-fn init(global: &Global, config: &FullConfig, args: &CertFileArgs) -> Result<(), Failure> {
+fn init(global: &Global, config: &Config, args: &CertFileArgs) -> Result<(), Failure> {
     let directory = directory(config, args);
     let servers = config.servers.iter().map(|server| Subject::server(config, &server.id, &[]));
     let subjects = servers.chain([Subject::client(config, ROOT)]).collect::<Result<Vec<_>, _>>()?;
@@ -60,7 +60,7 @@ fn init(global: &Global, config: &FullConfig, args: &CertFileArgs) -> Result<(),
     output::print_stdout(&Initialized { pairs, table }, global.output)
 }
 
-fn issue(global: &Global, config: &FullConfig, args: &IssueArgs) -> Result<(), Failure> {
+fn issue(global: &Global, config: &Config, args: &IssueArgs) -> Result<(), Failure> {
     let subject = match &args.server {
         Some(id) => Subject::server(config, id, &args.host)?,
         None => Subject::client(config, args.client.as_deref().unwrap_or_default())?,
@@ -150,11 +150,11 @@ fn paths(directory: &Path, stem: &str) -> [PathBuf; 2] {
     ["crt", "key"].map(|extension| directory.join(format!("{stem}.{extension}")))
 }
 
-fn directory(config: &FullConfig, args: &CertFileArgs) -> PathBuf {
+fn directory(config: &Config, args: &CertFileArgs) -> PathBuf {
     args.dir.clone().unwrap_or_else(|| config_file(config).with_file_name("certs"))
 }
 
-fn config_file(config: &FullConfig) -> &Path {
+fn config_file(config: &Config) -> &Path {
     match &config.source {
         Source::File(path) => path,
         Source::Default => Path::new(CONFIG_FILE),
@@ -163,7 +163,7 @@ fn config_file(config: &FullConfig) -> &Path {
 
 /// The `[tls]` table for the files in `directory`. Its paths are relative if the directory is
 /// below that of the configuration file.
-fn tls_table(config: &FullConfig, directory: &Path) -> Result<String, Failure> {
+fn tls_table(config: &Config, directory: &Path) -> Result<String, Failure> {
     let absolute = |path| fs::canonicalize(path).map_err(|it| Failure::file("find", path, &it));
     let (base, directory) = (absolute(directory_of(config_file(config)))?, absolute(directory)?);
     let directory = directory.strip_prefix(&base).unwrap_or(&directory);

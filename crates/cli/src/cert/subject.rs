@@ -2,7 +2,7 @@
 
 use std::net::IpAddr;
 
-use kvstore::config::{FullConfig, host_of};
+use kvstore::config::{Config, host_of};
 use rustls::pki_types::DnsName;
 
 use crate::failure::Failure;
@@ -31,7 +31,7 @@ pub(super) struct Subject {
 impl Subject {
     /// A server with the hosts of its configured addresses, followed by `extra_hosts`.
     pub(super) fn server(
-        config: &FullConfig,
+        config: &Config,
         id: &str,
         extra_hosts: &[String],
     ) -> Result<Subject, Failure> {
@@ -61,7 +61,7 @@ impl Subject {
     }
 
     /// A client that authenticates as the user `name`.
-    pub(super) fn client(config: &FullConfig, name: &str) -> Result<Subject, Failure> {
+    pub(super) fn client(config: &Config, name: &str) -> Result<Subject, Failure> {
         check_name("client name", name, COMMON_NAME_BYTES_MAX)?;
         let prefix = server_file_prefix(config);
         let mut servers = config.servers.iter().map(|it| format!("{prefix}{}", it.id));
@@ -85,7 +85,7 @@ impl Subject {
 
 /// What precedes the ID in the file names of servers. All servers have the same prefix, because
 /// they share one path in the configuration.
-pub(super) fn server_file_prefix(config: &FullConfig) -> &'static str {
+pub(super) fn server_file_prefix(config: &Config) -> &'static str {
     if config.servers.iter().any(|server| is_reserved(&server.id)) { "server-" } else { "" }
 }
 

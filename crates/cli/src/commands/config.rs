@@ -3,7 +3,7 @@
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 
-use kvstore::config::{CONFIG_FILE, ConfigError, FullConfig, Setting, Source};
+use kvstore::config::{CONFIG_FILE, Config, ConfigError, Setting, Source};
 use kvstore::server::{ServeError, check_config};
 use serde_json::{Value, json};
 
@@ -40,7 +40,7 @@ pub(crate) fn run(global: &Global, command: ConfigCommand) -> Result<(), Failure
             &{ checked }
         }
         ConfigCommand::Show { file, id } => {
-            let config = FullConfig::discover(file.as_deref().or(global.config.as_deref()));
+            let config = Config::discover(file.as_deref().or(global.config.as_deref()));
             &show(&config.map_err(|error| invalid(&error))?, id.as_deref())?
         }
     };
@@ -56,7 +56,7 @@ struct Checked {
 }
 
 fn check(file: Option<&Path>, id: Option<&str>) -> Result<Checked, Failure> {
-    let config = FullConfig::discover(file).map_err(|error| invalid(&error))?;
+    let config = Config::discover(file).map_err(|error| invalid(&error))?;
     let Source::File(file) = config.source.clone() else {
         let failure = Failure::usage(format!("there is no {CONFIG_FILE} in this directory"));
         return Err(failure.hint("name the file: kvctl config check FILE"));
@@ -115,7 +115,7 @@ enum Origin {
     Variable(&'static str),
 }
 
-fn show(config: &FullConfig, id: Option<&str>) -> Result<Shown, Failure> {
+fn show(config: &Config, id: Option<&str>) -> Result<Shown, Failure> {
     if let Some(id) = id {
         config.server(id).map_err(|error| invalid(&error))?;
     }

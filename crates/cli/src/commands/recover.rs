@@ -26,7 +26,7 @@ use crate::signals::Signals;
 /// `kvctl recover`.
 pub(crate) fn run(global: &Global, args: RecoverArgs) -> Result<(), Failure> {
     let usage = |text: String| Failure::from_text(Exit::Usage, &text);
-    let config = global.full_configuration()?;
+    let config = global.configuration()?;
     let data = match (&args.location.data, &args.location.id) {
         (Some(data), _) => data.clone(),
         (None, Some(id)) => {
@@ -41,7 +41,7 @@ pub(crate) fn run(global: &Global, args: RecoverArgs) -> Result<(), Failure> {
     let id = id.map_err(|error| usage(error.to_string()))?;
     let again = command_again(&args, &data);
     let wanted = RecoveryOptions { cluster: args.cluster.clone(), id, address: args.addr };
-    let recovery = match server::prepare_recovery_at(&data, &config, &wanted, args.min_revision) {
+    let recovery = match server::prepare_recovery(&data, &config, &wanted, args.min_revision) {
         Ok(recovery) => recovery,
         Err(NewClusterError::Serve(ServeError::QuorumLoss(
             error @ QuorumLossError::NotNeeded { .. },

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::thread;
 use std::time::Duration;
 
-use kvstore::config::{FullConfig, HttpAddress, HttpConfig, HttpUrl, Source, is_loopback};
+use kvstore::config::{Config, HttpAddress, HttpConfig, HttpUrl, Source, is_loopback};
 use kvstore::frontend::Handle;
 use kvstore::server::layout::Layout;
 use kvstore::server::{
@@ -36,7 +36,7 @@ use crate::signals::{EarlySignals, ServerSignal, ServerSignals};
 /// A server as a command line describes it.
 pub(crate) struct Server {
     pub(crate) args: ServeArgs,
-    pub(crate) config: FullConfig,
+    pub(crate) config: Config,
     pub(crate) layout: Layout,
     pub(crate) shares_ports: bool,
     /// The caller starts the server again with another ID if a member has this one.
@@ -56,7 +56,7 @@ pub(crate) struct Server {
 }
 
 /// Creates what runs the turns of a server in a demo.
-pub(crate) type NewTurnRunner = fn(Logger, &FullConfig) -> Box<dyn TurnRunner>;
+pub(crate) type NewTurnRunner = fn(Logger, &Config) -> Box<dyn TurnRunner>;
 
 /// `kvctl serve`.
 pub(crate) fn run(
@@ -68,7 +68,7 @@ pub(crate) fn run(
     if let Some(parent) = args.exit_with {
         end_with_parent(parent)?;
     }
-    let config = global.full_configuration()?;
+    let config = global.configuration()?;
     let id = args.id.clone();
     let data = args.data.clone().unwrap_or_else(|| config.node.data.directory(&id));
     // Commands that events name go to the cluster that this server joins.
@@ -131,7 +131,7 @@ pub(crate) fn serve(
         launch.on_start = Some(Box::new(announce));
     }
     let notified = Arc::clone(&observer);
-    let served = server::serve_launch(launch, Arc::new(move |it| notified.on_event(it)), shutdown);
+    let served = server::serve(launch, Arc::new(move |it| notified.on_event(it)), shutdown);
     let served = served.map_err(|error| {
         // A server that fails to start prints only the error, as any other command does.
         // etcd's startup scripts wait for `fatal`. They then replace the member and its data, which
@@ -157,7 +157,7 @@ pub(crate) fn serve(
 
 fn launch(
     args: ServeArgs,
-    config: FullConfig,
+    config: Config,
     join: Option<Vec<String>>,
     takeover: Option<String>,
 ) -> Launch {
@@ -200,11 +200,7 @@ pub(crate) fn explain(error: ServeError, data: &Path, id: &str) -> Failure {
 }
 
 /// Returns how the server serves its HTTP address, if it has one.
-fn http_launch(
-    args: &ServeArgs,
-    config: &FullConfig,
-    takeover: Option<String>,
-) -> Option<HttpLaunch> {
+fn http_launch(args: &ServeArgs, config: &Config, takeover: Option<String>) -> Option<HttpLaunch> {
     let chosen = match args.http.clone() {
         Some(advertised) => Some(HttpAddress::single(advertised, args.http_listen.clone())),
         None => config.server(&args.id).ok().and_then(|server| server.http.clone()),

@@ -7,7 +7,7 @@ use std::fs::{self, File};
 use std::io;
 use std::path::Path;
 
-use kvstore::config::FullConfig;
+use kvstore::config::Config;
 use kvstore::server::layout::Layout;
 use kvstore::server::{ServeError, prepare_forced_cluster};
 use raft::storage::{QuorumLossError, RecoveryOptions};
@@ -22,10 +22,7 @@ const FLAG: &str = "force-new-cluster";
 const MARKER: &str = "force-new-cluster.done";
 
 /// Acts on the flag before the server starts, and returns a warning about what it has done.
-pub(super) fn apply(
-    translation: &Translation,
-    config: &FullConfig,
-) -> Result<Option<String>, Failure> {
+pub(super) fn apply(translation: &Translation, config: &Config) -> Result<Option<String>, Failure> {
     let Translation { settings, cluster, data, .. } = translation;
     let failed = |error| hints::failure(error, translation);
     let marker = Layout::Member.locate(data).map_err(failed)?.join(MARKER);
@@ -53,7 +50,7 @@ pub(super) fn apply(
     Ok(Some(settings.about(FLAG, format!("{result}; remove the flag before the next start"))))
 }
 
-fn recover(translation: &Translation, config: &FullConfig) -> Result<&'static str, Failure> {
+fn recover(translation: &Translation, config: &Config) -> Result<&'static str, Failure> {
     let Translation { settings, cluster, data, .. } = translation;
     let failed = |error: ServeError| hints::failure(error, translation);
     let address = Some(cluster.me.url.address.clone());

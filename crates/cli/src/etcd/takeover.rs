@@ -5,7 +5,7 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use indicatif::{ProgressBar, ProgressStyle};
-use kvstore::config::FullConfig;
+use kvstore::config::Config;
 use kvstore::server::{StandaloneTls, check_certificates};
 use kvstore::store::Ttl;
 use migration::names::DEFAULT_NAME;
@@ -140,7 +140,7 @@ fn ttl_min(settings: &Settings) -> Ttl {
 }
 
 /// The settings that the server of this member will have.
-fn translate(settings: &Settings, me: &Identity) -> Result<(Translation, FullConfig), Failure> {
+fn translate(settings: &Settings, me: &Identity) -> Result<(Translation, Config), Failure> {
     let Identity { id, cluster, address } = me.clone();
     let contents = Contents::Member(Membership { id, cluster, address });
     // The start of the server repeats the warnings.
@@ -155,7 +155,7 @@ fn invalid(failure: Failure) -> Error {
 }
 
 impl Flags for Settings {
-    fn configure(&self, me: &Identity) -> Result<FullConfig, Error> {
+    fn configure(&self, me: &Identity) -> Result<Config, Error> {
         Ok(translate(self, me).map_err(invalid)?.1)
     }
 

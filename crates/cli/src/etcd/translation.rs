@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use kvstore::config::{ConfigError, FullConfig, Source};
+use kvstore::config::{Config, ConfigError, Source};
 use kvstore::server::etcd_cluster_id;
 use migration::names::{cluster_name, server_id};
 
@@ -102,8 +102,8 @@ impl Translation {
     }
 
     /// Parses the configuration with the code that reads a file for `kvctl serve`.
-    pub(super) fn configuration(&self) -> Result<FullConfig, ConfigError> {
-        let mut config = FullConfig::from_text(LABEL, self.document.text())?;
+    pub(super) fn configuration(&self) -> Result<Config, ConfigError> {
+        let mut config = Config::from_text(LABEL, self.document.text())?;
         if self.cluster.start == Start::Join {
             // Like `kvctl serve --join` without a file, the server then accepts any cluster name.
             config.source = Source::Default;

@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-use kvstore::config::{FullConfig, Source, is_loopback, port_of, with_port};
+use kvstore::config::{Config, Source, is_loopback, port_of, with_port};
 use migration::names::{InitialMember, server_id};
 use raft::storage::RestoreOptions;
 
@@ -37,7 +37,7 @@ impl NextSteps {
 
     fn new(
         invocation: &Invocation,
-        config: &FullConfig,
+        config: &Config,
         restored: &RestoreOptions,
         others: &[InitialMember],
         data: &Path,

@@ -28,7 +28,7 @@ pub(super) fn save(
     (file, format): (&Path, SnapshotFormat),
     allow_mismatch: bool,
 ) -> Result<(), Failure> {
-    let (console, config) = (Console::from(global), global.full_configuration()?);
+    let (console, config) = (Console::from(global), global.configuration()?);
     refuse_etcds_files(data)?;
     block_on(async {
         let signals = Signals::listen()?;

@@ -3,7 +3,7 @@
 
 use std::path::{Path, PathBuf};
 
-use kvstore::config::{FullConfig, Source, Url};
+use kvstore::config::{Config, Source, Url};
 use kvstore::server::ServeError;
 use kvstore::server::layout::Layout;
 use migration::names::is_same_endpoint;
@@ -23,7 +23,7 @@ const DEFAULT_PEER_ADDRESS: &str = "localhost:2380";
 /// What a restore creates.
 #[derive(Debug)]
 pub(super) struct RestoreTarget {
-    pub(super) config: FullConfig,
+    pub(super) config: Config,
     pub(super) data: PathBuf,
     /// The cluster and its first server.
     pub(super) first: RestoreOptions,
@@ -80,10 +80,10 @@ impl RestoreTarget {
 }
 
 /// A server that starts with etcd's flags reads no configuration file, so its restore does not.
-fn configuration(global: &Global, args: &RestoreArgs) -> Result<FullConfig, Failure> {
+fn configuration(global: &Global, args: &RestoreArgs) -> Result<Config, Failure> {
     match (&args.id, &global.invocation.config) {
-        (Some(_), _) => global.full_configuration(),
-        (None, None) => Ok(FullConfig::default()),
+        (Some(_), _) => global.configuration(),
+        (None, None) => Ok(Config::default()),
         (None, Some(_)) => Err(Failure::usage("--config requires --id")
             .hint("use --id instead of --name for a server that starts with this configuration")),
     }
@@ -148,7 +148,7 @@ fn own_url(args: &RestoreArgs, listed: Option<Url>) -> Result<Option<Url>, Failu
 
 /// Completes the options with the configuration.
 fn from_configuration(
-    config: &FullConfig,
+    config: &Config,
     id: NodeId,
     url: Option<Url>,
     token: Option<&String>,

@@ -136,8 +136,8 @@ pub(crate) fn path(global: &Global, args: &LogLocationArgs) -> Result<PathBuf, F
         |error: kvstore::config::ConfigError| Failure::from_text(Exit::Usage, &error.to_string());
     let config = global.configuration()?;
     config.server(id).map_err(usage)?;
-    config.data.check(id).map_err(usage)?;
-    Ok(config.data.directory(id))
+    config.node.data.check(id).map_err(usage)?;
+    Ok(config.node.data.directory(id))
 }
 
 /// The directory of the server whose log's directory this is: the one around it or, since a

@@ -28,6 +28,12 @@ pub struct Cluster {
 }
 
 impl Cluster {
+    /// The servers that the client knows: the configured ones, then the discovered ones.
+    #[must_use]
+    pub fn endpoints(&self) -> Vec<Endpoint> {
+        self.transport.endpoints()
+    }
+
     /// Asks all servers about themselves. Needs no leader.
     pub async fn status(&self) -> ClusterStatus {
         self.transport.cluster_status().await

@@ -67,7 +67,7 @@ pub fn config_for(named: Option<&Path>, addresses: &[String]) -> Result<Option<C
             let is_listed =
                 |address: &String| config.servers.iter().any(|it| it.address == *address);
             let lists_all = !addresses.is_empty() && addresses.iter().all(is_listed);
-            Ok((config.tls().is_some() || lists_all).then_some(config))
+            Ok((config.tls.is_some() || lists_all).then_some(config))
         }
         Err(error @ ConfigError::Unreadable { .. }) if named.is_some() => Err(error.into()),
         Err(error) if mentions_tls(path) => Err(error.into()),
@@ -127,7 +127,7 @@ fn mentions_tls(path: &Path) -> bool {
 
 /// The files of the `[tls]` table that concern clients.
 pub(super) fn sources_of(config: &Config) -> Option<(TlsSources, Dial)> {
-    let tls = config.tls().filter(|tls| tls.covers_native_clients())?;
+    let tls = config.tls.as_ref().filter(|tls| tls.covers_native_clients())?;
     let (ca, crl) = match tls.treats_clients_as_peers() {
         true => (tls.peer_ca(), tls.peer_crl()),
         false => (&tls.ca, tls.crl.as_ref()),

@@ -7,8 +7,7 @@ use super::session::RequestId;
 use crate::config::Config;
 use std::time::Duration;
 
-/// The settings of a transport. Unlike the released [`ClientOptions`](super::ClientOptions), this
-/// type can gain fields.
+/// The settings of a transport.
 #[derive(Clone, Debug)]
 pub(crate) struct Settings {
     /// The initial servers. The others are discovered from them.

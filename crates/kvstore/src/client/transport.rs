@@ -14,8 +14,8 @@ use crate::wire::Route;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Sends requests to one cluster and retries them safely. Both public clients are built on it.
-/// Clones share their connections and their session.
+/// Sends requests to one cluster and retries them safely. Clones share their connections and
+/// their session.
 #[derive(Clone, Debug)]
 pub(crate) struct Transport {
     pub(super) inner: Arc<Inner>,

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use super::units::{Age, Size, Time};
 use super::{
-    AllowedNames, Compaction, Fsync, FullConfig, KeyPairPaths, PathTemplate, TlsConfig, TlsMode,
+    AllowedNames, Compaction, Config, Fsync, KeyPairPaths, PathTemplate, TlsConfig, TlsMode,
 };
 
 /// One setting.
@@ -22,13 +22,13 @@ pub struct Setting {
 }
 
 struct Settings<'a> {
-    config: &'a FullConfig,
+    config: &'a Config,
     /// What stands for `{id}` in paths.
     id: &'a str,
     listed: Vec<Setting>,
 }
 
-impl FullConfig {
+impl Config {
     /// Lists all settings. With `id`, it omits the other servers and expands `{id}` in paths.
     #[must_use]
     pub fn settings(&self, id: Option<&str>) -> Vec<Setting> {
@@ -97,7 +97,7 @@ impl Settings<'_> {
     }
 
     fn add_storage(&mut self) {
-        let FullConfig { node, raft, wal, .. } = self.config;
+        let Config { node, raft, wal, .. } = self.config;
         let (election, io_threads) = (&raft.election, node.io_threads);
         self.add("node.data", node.data.directory(self.id).display());
         self.add("node.cluster_exists", node.cluster_exists);
@@ -125,7 +125,7 @@ impl Settings<'_> {
     }
 
     fn add_limits(&mut self) {
-        let FullConfig { limits, history, .. } = self.config;
+        let Config { limits, history, .. } = self.config;
         self.add("limits.key", Size(limits.command.key_bytes_max.into()));
         self.add("limits.value", Size(limits.command.value_bytes_max.into()));
         self.add("limits.request", Size(limits.command.command_bytes_max.into()));

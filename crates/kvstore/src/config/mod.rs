@@ -57,15 +57,12 @@ mod http;
 mod node;
 mod outdated;
 mod read;
-mod released;
 #[cfg(test)]
 mod tests;
 mod tls;
 mod units;
 mod url;
 
-#[doc(hidden)]
-pub use crate::compat::{Disk, Place};
 pub use address::{InvalidAddress, parse_address};
 #[doc(hidden)]
 pub use address::{host_of, ip_of, is_loopback, is_unspecified, port_of, socket_path, with_port};
@@ -91,7 +88,6 @@ pub use outdated::Outdated;
 pub use read::keys;
 #[doc(hidden)]
 pub use read::{check_cluster_name, closest};
-pub use released::{Config, DataTemplate, ServerEntry, WalConfig, WalIo};
 #[doc(hidden)]
 pub use tls::{
     AllowedNames, CIPHER_SUITES, KeyPairPaths, PathTemplate, PeerPolicy, TlsConfig, TlsMode,
@@ -128,12 +124,9 @@ const DEFAULT_ADDRESS: &str = "127.0.0.1:10000";
 /// An election timeout below so many heartbeats would hold elections for one lost message.
 const ELECTION_HEARTBEATS_MIN: u32 = 5;
 
-/// Everything in a configuration file, with one field for each table. The server and the `kvctl`
-/// program use this type. [`Config`] is its released form, which cannot grow.
+/// Everything in a configuration file, with one field for each table.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[doc(hidden)]
-#[non_exhaustive]
-pub struct FullConfig {
+pub struct Config {
     /// Where it came from.
     pub source: Source,
     /// The name of the cluster.
@@ -178,7 +171,6 @@ pub enum Source {
 /// One `[[server]]` table.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[doc(hidden)]
-#[non_exhaustive]
 pub struct ServerConfig {
     /// Its ID, at most 32 bytes.
     pub id: String,
@@ -244,7 +236,6 @@ pub enum Fsync {
 /// The settings of `[wal]`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[doc(hidden)]
-#[non_exhaustive]
 pub struct WalOptions {
     /// The size of one segment file.
     pub segment_bytes: u64,
@@ -254,17 +245,16 @@ pub struct WalOptions {
     pub dir: Option<PathTemplate>,
 }
 
-/// The values of `[wal] disk`: those of [`WalIo`], which cannot grow, and `"auto"`.
+/// The values of `[wal] disk`: which thread of a server waits for its disk.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[doc(hidden)]
-#[non_exhaustive]
 pub enum WalMode {
     /// The server switches between the other two by the latency of its writes.
     #[default]
     Auto,
-    /// Always [`WalIo::Inline`].
+    /// The event loop, which is fastest if syncs are short.
     Inline,
-    /// Always [`WalIo::Thread`].
+    /// A separate thread, so that a slow disk does not delay heartbeats.
     Thread,
 }
 
@@ -343,40 +333,46 @@ impl fmt::Display for ConfigLocation {
     }
 }
 
-impl FullConfig {
-    /// See [`Config::discover`].
-    pub fn discover(named: Option<&Path>) -> Result<FullConfig, ConfigError> {
-        FullConfig::discover_from(named, std::env::var_os(CONFIG_VARIABLE), Path::new(""))
+impl Config {
+    /// Finds and reads the configuration: the named file, else the one that `KVCTL_CONFIG` names,
+    /// else `./kv.toml` if there is one, else a cluster of the single server s1.
+    pub fn discover(named: Option<&Path>) -> Result<Config, ConfigError> {
+        Config::discover_from(named, std::env::var_os(CONFIG_VARIABLE), Path::new(""))
     }
 
     fn discover_from(
         named: Option<&Path>,
         variable: Option<OsString>,
         directory: &Path,
-    ) -> Result<FullConfig, ConfigError> {
+    ) -> Result<Config, ConfigError> {
         if let Some(path) = named {
-            return FullConfig::load(path);
+            return Config::load(path);
         }
         if let Some(path) = variable.filter(|path| !path.is_empty()) {
-            return FullConfig::load(Path::new(&path));
+            return Config::load(Path::new(&path));
         }
         let beside = directory.join(CONFIG_FILE);
         // A link that leads nowhere was meant to be a configuration.
         match std::fs::symlink_metadata(&beside) {
-            Ok(_) => FullConfig::load(&beside),
-            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(FullConfig::default()),
+            Ok(_) => Config::load(&beside),
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Config::default()),
             Err(source) => Err(ConfigError::Unreadable { path: beside, source }),
         }
     }
 
     /// Reads the configuration in a file.
-    pub fn load(path: &Path) -> Result<FullConfig, ConfigError> {
-        read::config(path, &read_text(path)?)
+    pub fn load(path: &Path) -> Result<Config, ConfigError> {
+        Config::parse(path, &read_text(path)?)
+    }
+
+    /// Reads the configuration in `text`, as if it were the file at `path`.
+    pub fn parse(path: &Path, text: &str) -> Result<Config, ConfigError> {
+        read::config(path, text)
     }
 
     /// Reads a configuration that a program has generated. Errors call it `label`. The paths in
     /// `[tls]` are literal, and relative ones start at the working directory.
-    pub fn from_text(label: &str, text: &str) -> Result<FullConfig, ConfigError> {
+    pub fn from_text(label: &str, text: &str) -> Result<Config, ConfigError> {
         read::generated_config(label, text)
     }
 
@@ -408,17 +404,13 @@ impl FullConfig {
     /// The server with this ID.
     pub fn server(&self, id: &str) -> Result<&ServerConfig, ConfigError> {
         let found = self.servers.iter().find(|server| server.id == id);
-        found.ok_or_else(|| unknown_server(id, &self.source, self.servers.iter().map(|it| &it.id)))
+        found.ok_or_else(|| unknown_server(id, self))
     }
 }
 
-fn unknown_server<'a>(
-    id: &str,
-    source: &Source,
-    ids: impl Iterator<Item = &'a String>,
-) -> ConfigError {
-    let ids: Vec<&str> = ids.map(String::as_str).collect();
-    let (origin, remedy) = match source {
+fn unknown_server(id: &str, config: &Config) -> ConfigError {
+    let ids: Vec<&str> = config.servers.iter().map(|server| server.id.as_str()).collect();
+    let (origin, remedy) = match &config.source {
         Source::File(path) => {
             let meant = closest(id, &ids);
             let meant = meant.map_or(String::new(), |id| format!("did you mean {id}? "));
@@ -460,11 +452,11 @@ fn name_missing_target(path: &Path, error: io::Error) -> io::Error {
     }
 }
 
-impl Default for FullConfig {
+impl Default for Config {
     /// A cluster of one, s1, on 127.0.0.1:10000.
-    fn default() -> FullConfig {
+    fn default() -> Config {
         let (id, address) = ("s1".to_owned(), DEFAULT_ADDRESS.to_owned());
-        FullConfig {
+        Config {
             source: Source::Default,
             cluster: "default".to_owned(),
             servers: vec![ServerConfig { id, address, ..ServerConfig::default() }],

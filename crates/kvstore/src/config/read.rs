@@ -20,8 +20,8 @@ use toml::de::{DeTable, DeValue};
 use super::encoding::find_copied;
 use super::units::{self, GIBIBYTE, KIBIBYTE, Size};
 use super::{
-    ConfigError, ConfigLocation, DataPath, ELECTION_HEARTBEATS_MIN, Fsync, FullConfig,
-    IO_THREADS_MAX, Limits, NodeOptions, RaftConfig, Source, WalMode, WalOptions,
+    Config, ConfigError, ConfigLocation, DataPath, ELECTION_HEARTBEATS_MIN, Fsync, IO_THREADS_MAX,
+    Limits, NodeOptions, RaftConfig, Source, WalMode, WalOptions,
 };
 use crate::wire::handshake::CLUSTER_NAME_BYTES_MAX;
 
@@ -154,16 +154,16 @@ struct Table<'a> {
 }
 
 /// Reads the whole file.
-pub(super) fn config(path: &Path, text: &str) -> Result<FullConfig, ConfigError> {
+pub(super) fn config(path: &Path, text: &str) -> Result<Config, ConfigError> {
     document(File { path, text, is_generated: false })
 }
 
 /// Reads a text that is in no file.
-pub(super) fn generated_config(label: &str, text: &str) -> Result<FullConfig, ConfigError> {
+pub(super) fn generated_config(label: &str, text: &str) -> Result<Config, ConfigError> {
     document(File { path: Path::new(label), text, is_generated: true })
 }
 
-fn document(file: File<'_>) -> Result<FullConfig, ConfigError> {
+fn document(file: File<'_>) -> Result<Config, ConfigError> {
     let document = DeTable::parse(file.text).map_err(|error| {
         if let Some((problem, remedy)) = find_copied(file.line(error.span())) {
             return file.error(error.span(), problem, remedy);
@@ -179,7 +179,7 @@ fn document(file: File<'_>) -> Result<FullConfig, ConfigError> {
     let cluster = root.name("cluster", CLUSTER_NAME_BYTES_MAX)?.ok_or_else(|| {
         file.error(None, "the cluster has no name", "begin the file with: cluster = \"demo\"")
     })?;
-    let config = FullConfig {
+    let config = Config {
         source: Source::File(file.path.to_owned()),
         cluster,
         servers: servers::read(&root)?,

@@ -24,9 +24,9 @@ fn with(more: &str) -> Result<Config, String> {
 #[test]
 fn a_generated_configuration_has_literal_paths_and_no_line_numbers() {
     let head = "cluster = 'c'\nserver = [{ id = 's1', addr = 'h:1' }]\n[tls]";
-    let config = FullConfig::from_text("flags", &format!("{head}\nca = '$x/{{id}} '")).unwrap();
+    let config = Config::from_text("flags", &format!("{head}\nca = '$x/{{id}} '")).unwrap();
     assert_eq!(config.tls.unwrap().ca.path("s1"), Path::new("$x/{id} "));
-    let error = FullConfig::from_text("flags", &format!("{head}\nmode = 'no'")).unwrap_err();
+    let error = Config::from_text("flags", &format!("{head}\nmode = 'no'")).unwrap_err();
     assert!(error.to_string().starts_with("flags: \"mode\" in tls cannot be"), "{error}");
 }
 
@@ -37,7 +37,7 @@ fn http_settings_are_read_and_checked() {
         read::config(Path::new("kv.toml"), &text)
     };
     let table = "[http]\nwatch_progress = '50ms'\nallowed_hosts = ['KV.test', '::1']";
-    let FullConfig { servers, http, .. } =
+    let Config { servers, http, .. } =
         read("http = 'h:2'\nhttp_listen = '0.0.0.0:2'", table).unwrap();
     assert_eq!(servers[0].http, Some(HttpAddress::single("h:2".into(), Some("0.0.0.0:2".into()))));
     assert_eq!(http.watch_progress, Duration::from_millis(50));
@@ -62,11 +62,14 @@ fn two_servers_and_a_name_are_enough() {
     assert_eq!(config.cluster, "demo");
     assert_eq!(
         config.servers,
-        [("s1", "127.0.0.1:10000"), ("s2", "127.0.0.1:10001")]
-            .map(|(id, address)| ServerEntry { id: id.into(), address: address.into() })
+        [("s1", "127.0.0.1:10000"), ("s2", "127.0.0.1:10001")].map(|(id, address)| ServerConfig {
+            id: id.into(),
+            address: address.into(),
+            ..ServerConfig::default()
+        })
     );
     assert_eq!(config.source, Source::File("kv.toml".into()));
-    assert_eq!(config.data.directory("s2"), Path::new("./data/s2"));
+    assert_eq!(config.node.data.directory("s2"), Path::new("./data/s2"));
     assert_eq!(config.raft, RaftConfig::default());
     assert_eq!(config.limits, Limits::default());
 }
@@ -94,13 +97,13 @@ connections = 10_000
 "#,
     )
     .unwrap();
-    assert_eq!(config.data.directory("s1"), Path::new("/var/lib/kv-s1"));
+    assert_eq!(config.node.data.directory("s1"), Path::new("/var/lib/kv-s1"));
     assert_eq!(config.raft.heartbeat, Duration::from_millis(100));
     assert_eq!(config.raft.election, Duration::from_secs(1)..=Duration::from_secs(2));
     assert_eq!(config.raft.snapshot_every_bytes, 8 << 20);
     assert_eq!(config.raft.snapshot_rate_bytes, 100 << 20);
     assert_eq!(config.raft.fsync, Fsync::UnsafeNever);
-    assert_eq!(config.wal, WalConfig { segment_bytes: 1 << 20, disk: WalIo::Thread });
+    assert_eq!((config.wal.segment_bytes, config.wal.mode), (1 << 20, WalMode::Thread));
     let command =
         CommandLimits { key_bytes_max: 1024, value_bytes_max: 65536, command_bytes_max: 100_000 };
     assert_eq!(config.limits, Limits { command, connections_max: 10_000 });
@@ -108,17 +111,17 @@ connections = 10_000
 
 #[test]
 fn the_disk_mode_is_automatic_unless_the_file_fixes_it() {
-    for (wal, mode, released) in [
-        ("", WalMode::Auto, WalIo::Inline),
-        ("[wal]\ndisk = \"auto\"", WalMode::Auto, WalIo::Inline),
-        ("[wal]\ndisk = \"inline\"", WalMode::Inline, WalIo::Inline),
-        ("[wal]\ndisk = \"thread\"", WalMode::Thread, WalIo::Thread),
+    for (wal, mode) in [
+        ("", WalMode::Auto),
+        ("[wal]\ndisk = \"auto\"", WalMode::Auto),
+        ("[wal]\ndisk = \"inline\"", WalMode::Inline),
+        ("[wal]\ndisk = \"thread\"", WalMode::Thread),
     ] {
         let text = format!("cluster = \"a\"\n[[server]]\nid = \"s1\"\naddr = \"a:1\"\n{wal}");
-        let config = FullConfig::from_text("kv.toml", &text).unwrap();
-        assert_eq!((config.wal.mode, Config::from(config).wal.disk), (mode, released));
+        let config = Config::from_text("kv.toml", &text).unwrap();
+        assert_eq!(config.wal.mode, mode);
     }
-    assert_eq!(FullConfig::default().wal.mode, WalMode::Auto);
+    assert_eq!(Config::default().wal.mode, WalMode::Auto);
 }
 
 /// Each mistake, added to the demo's file, is answered with its line and the remedy.
@@ -251,7 +254,7 @@ fn a_size_or_number_is_answered_with_how_to_write_it() {
 fn the_default_quota_depends_on_who_compacts() {
     let history = |text: &str| {
         let text = format!("cluster = \"c\"\n[[server]]\nid = \"s1\"\naddr = \"h:1\"\n{text}");
-        let history = Config::parse(Path::new("kv.toml"), &text).unwrap().history();
+        let history = Config::parse(Path::new("kv.toml"), &text).unwrap().history;
         (history.compaction, history.quota_bytes)
     };
     let (clients, quota) = ("[history]\ncompaction = \"clients\"\n", "[limits]\nquota = \"1MiB\"");
@@ -370,11 +373,11 @@ fn what_came_with_a_copy_and_looks_right_is_named() {
 fn a_data_directory_is_not_what_a_shell_would_make_of_it() {
     for (data, found) in [("~/kv/{id}", "~"), ("$HOME/{id}", "$HOME"), ("/srv/{ID}", "{ID}")] {
         let config = with(&format!("[node]\ndata = \"{data}\"")).unwrap();
-        let error = config.data.check("s1").unwrap_err().to_string();
+        let error = config.node.data.check("s1").unwrap_err().to_string();
         let begin = format!("kv.toml:10: \"{data}\" contains {found}, but only {{id}} is expanded");
         assert!(error.starts_with(&begin), "{error}");
     }
-    assert_eq!(with("[node]\ndata = \"/srv/{id}\"").unwrap().data.check("s1").unwrap(), None);
+    assert_eq!(with("[node]\ndata = \"/srv/{id}\"").unwrap().node.data.check("s1").unwrap(), None);
     check_mistakes(&[(
         "[node]\ndata = \" /srv/{id}\"",
         "kv.toml:10: the path of the data directory begins or ends with a space; specify a \
@@ -387,11 +390,11 @@ fn a_directory_of_such_a_name_is_used_if_it_holds_data() {
     let directory = tempfile::tempdir().unwrap();
     let data = format!("{}/~ana/$HOME/{{ID}}", directory.path().display());
     let config = with(&format!("[node]\ndata = \"{data}\"")).unwrap();
-    config.data.check("s1").unwrap_err();
+    config.node.data.check("s1").unwrap_err();
     std::fs::create_dir_all(&data).unwrap();
-    config.data.check("s1").unwrap_err();
+    config.node.data.check("s1").unwrap_err();
     std::fs::write(Path::new(&data).join("identity"), "").unwrap();
-    let warning = config.data.check("s1").unwrap().expect("it is odd");
+    let warning = config.node.data.check("s1").unwrap().expect("it is odd");
     assert!(warning.contains(&data) && warning.contains("$HOME"), "{warning}");
 }
 
@@ -399,14 +402,14 @@ fn a_directory_of_such_a_name_is_used_if_it_holds_data() {
 fn a_link_to_a_file_that_is_gone_is_no_missing_configuration() {
     let directory = tempfile::tempdir().unwrap();
     std::os::unix::fs::symlink("gone.toml", directory.path().join(CONFIG_FILE)).unwrap();
-    let error = FullConfig::discover_from(None, None, directory.path()).unwrap_err().to_string();
+    let error = Config::discover_from(None, None, directory.path()).unwrap_err().to_string();
     assert!(error.contains("a symbolic link to gone.toml, which does not exist"), "{error}");
 }
 
 #[test]
 fn a_file_says_whether_its_cluster_exists() {
-    assert!(!parse(DEMO).unwrap().cluster_exists());
-    assert!(with("[node]\ncluster_exists = true").unwrap().cluster_exists());
+    assert!(!parse(DEMO).unwrap().node.cluster_exists);
+    assert!(with("[node]\ncluster_exists = true").unwrap().node.cluster_exists);
     check_mistakes(&[(
         "[node]\ncluster_exists = \"yes\"",
         "kv.toml:10: \"cluster_exists\" in node must be a boolean; use true or false, without \
@@ -420,8 +423,8 @@ fn a_server_may_listen_elsewhere_than_others_reach_it() {
     for more in ["", "\n[node]\ndata = \"./{id}\""] {
         let config = with(&format!("{listens}{more}")).unwrap();
         assert_eq!(config.server("s3").unwrap().address, "kv_3:1");
-        assert_eq!(config.listen_address("s3"), Some("0.0.0.0:10000"));
-        assert_eq!(config.listen_address("s1"), None);
+        assert_eq!(config.server("s3").unwrap().listen, ["0.0.0.0:10000"]);
+        assert!(config.server("s1").unwrap().listen.is_empty());
     }
 }
 
@@ -450,7 +453,7 @@ fn the_file_that_is_named_wins_over_the_variable_and_that_over_the_directory() {
     };
     let find = |named: Option<&Path>, variable: Option<&Path>| {
         let variable = variable.map(|path| path.as_os_str().to_owned());
-        FullConfig::discover_from(named, variable, directory.path()).map(|it| it.cluster)
+        Config::discover_from(named, variable, directory.path()).map(|it| it.cluster)
     };
     assert_eq!(find(None, None).unwrap(), "default", "nothing anywhere");
     write(CONFIG_FILE, "beside");
@@ -464,14 +467,4 @@ fn the_file_that_is_named_wins_over_the_variable_and_that_over_the_directory() {
     let error = find(Some(&missing), Some(&variable)).unwrap_err();
     assert!(matches!(error, ConfigError::Unreadable { .. }), "a named file is never passed over");
     assert!(error.to_string().contains("missing.toml"), "{error}");
-}
-
-#[test]
-fn the_released_form_keeps_the_settings_that_an_embedded_server_uses() {
-    let text = "cluster = 'c'\n\
-                server = [{ id = 's1', name = 'one', addr = 'h:1', listen = 'l:1' }]\n\
-                node = { data = '/d', cluster_exists = true }\nwal = { disk = 'thread' }\n\
-                history = { revisions = 1000 }\ntls = { ca = 'ca.crt' }\n";
-    let config = FullConfig::from_text("flags", text).unwrap();
-    assert_eq!(FullConfig::from(Config::from(config.clone())), config);
 }

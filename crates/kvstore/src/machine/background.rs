@@ -107,6 +107,7 @@ mod tests {
     use raft::StateMachine;
 
     use super::*;
+    use crate::inline::InlineStore;
     use crate::store::command::Command;
     use crate::store::txn::{Transaction, TxnOperation};
     use crate::store::{

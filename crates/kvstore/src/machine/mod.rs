@@ -304,11 +304,11 @@ mod tests {
     /// What is wrong with the records of a store with two keys after `change`.
     fn objection(change: impl FnOnce(&mut Vec<Vec<u8>>)) -> Option<RestoreError> {
         let mut records: Vec<Vec<u8>> = Vec::new();
-        let kept: Result<(), RestoreError> = store(2).records(|record| {
+        let keep = |record: &[u8]| {
             records.push(record.to_vec());
             Ok(())
-        });
-        kept.unwrap();
+        };
+        store(2).load_records(None, keep, |error| error).unwrap();
         change(&mut records);
         let mut loader = SnapshotLoader::default();
         records.iter().try_for_each(|record| loader.take(record)).err()

@@ -5,7 +5,7 @@ use super::settings::{FSYNC_WARNING, log_options};
 use super::tls::ServerTls;
 use super::warnings::insecure;
 use crate::config::{
-    ConfigError, Fsync, FullConfig, Scheme, ServerConfig, host_of, ip_of, is_loopback, with_port,
+    Config, ConfigError, Fsync, Scheme, ServerConfig, host_of, ip_of, is_loopback, with_port,
 };
 
 /// Checks what the parser cannot. With `id`, it also loads the certificates of that server, which
@@ -14,7 +14,7 @@ use crate::config::{
 /// # Errors
 /// A server would not start with this configuration.
 #[doc(hidden)]
-pub fn check_config(config: &FullConfig, id: Option<&str>) -> Result<Vec<String>, ServeError> {
+pub fn check_config(config: &Config, id: Option<&str>) -> Result<Vec<String>, ServeError> {
     log_options(config).map_err(|error| ConfigError::Invalid {
         place: config.place_of("wal.segment"),
         problem: "the log segment is too small".to_owned(),
@@ -65,7 +65,7 @@ pub fn check_config(config: &FullConfig, id: Option<&str>) -> Result<Vec<String>
 /// The server would not start with these files.
 #[doc(hidden)]
 pub fn check_certificates(
-    config: &FullConfig,
+    config: &Config,
     id: &str,
 ) -> Result<CertificateWarnings, ServeError> {
     let Some(tls) = &config.tls else { return Ok(CertificateWarnings::default()) };
@@ -84,7 +84,7 @@ pub struct CertificateWarnings {
 }
 
 /// Servers on different machines may have the same `metrics_listen`, and others may not.
-fn check_metrics_listen(config: &FullConfig, server: &ServerConfig) -> Result<(), ConfigError> {
+fn check_metrics_listen(config: &Config, server: &ServerConfig) -> Result<(), ConfigError> {
     let shares_machine = |other: &&ServerConfig| {
         let addresses = [&*server.address, &other.address];
         with_port(&server.address, 0) == with_port(&other.address, 0)

@@ -13,7 +13,7 @@ use super::purge::step_name;
 use super::state::Server;
 use super::warnings::disk_space::is_disk_full;
 use crate::comparison::Comparison;
-use crate::config::FullConfig;
+use crate::config::Config;
 use crate::leader::quota::{Quota, StorageUsage};
 use crate::store::{Record, Store};
 use crate::wire::details::{DetailReport, WriteRefusal};
@@ -80,7 +80,7 @@ pub(super) fn write_refusal(local: &LocalMember, quota: Option<Quota>) -> Option
 
 /// The settings with which the cluster's behavior would depend on which server leads, or on which
 /// server a client uses. The status report already has the timing.
-pub(super) fn shared_settings(config: &FullConfig) -> Vec<(String, String)> {
+pub(super) fn shared_settings(config: &Config) -> Vec<(String, String)> {
     let is_shared = |name: &str| {
         name.starts_with("limits.") || name.starts_with("history.") || name == "raft.fsync"
     };

@@ -110,9 +110,10 @@ pub use log_owner::refuse_shared_log;
 pub use net::process_limits::raise_file_limit;
 #[doc(hidden)]
 pub use net::{source_address::connect_from, stream_listener::StreamListener};
-pub use options::{Exposure, ServeOptions};
+pub use options::Exposure;
 #[doc(hidden)]
 pub use options::{HttpLaunch, Launch, MetricsLaunch, TurnRunner};
+pub use quorum_loss::Recovery;
 #[doc(hidden)]
 pub use quorum_loss::prepare_forced_cluster;
 #[doc(hidden)]
@@ -120,10 +121,9 @@ pub use quorum_loss::staging::{Pace, Staging};
 #[doc(hidden)]
 pub use quorum_loss::{
     FirstRevision, FirstRevisionError, NewClusterError, ReservedAddress, RestorePlan, Restored,
-    Salvaged, StoppedMember, check_restore_directory, long_revision_warning, prepare_recovery_at,
+    Salvaged, StoppedMember, check_restore_directory, long_revision_warning, prepare_recovery,
     restore, restore_imported, restore_member, restore_with_history,
 };
-pub use quorum_loss::{Recovery, prepare_recovery};
 #[doc(hidden)]
 pub use taken_id::TakenId;
 #[doc(hidden)]
@@ -158,26 +158,12 @@ const TASKS_A_TURN: u32 = 1024;
 
 /// Runs a server on this thread until `shutdown` completes. `events` receives what happens.
 ///
-/// Before it returns, it waits up to 10 s for its helper threads. The data directory stays locked
-/// for as long as one of them, or a slow command such as a large delete, is still running.
+/// It is meant for a process that exits afterwards: the data directory may still be locked when it
+/// returns.
 ///
 /// # Errors
 /// It could not start, or the disk or a committed command made it stop.
 pub fn serve(
-    options: ServeOptions,
-    events: Arc<dyn Fn(&Event) + Send + Sync>,
-    shutdown: impl Future<Output = ()>,
-) -> Result<(), ServeError> {
-    run_on_this_thread(run(options.into(), events, shutdown), HELPERS_TIMEOUT)
-}
-
-/// The same as [`serve`], with all settings, for a process that exits afterwards. The data
-/// directory may still be locked when it returns.
-///
-/// # Errors
-/// As for [`serve`].
-#[doc(hidden)]
-pub fn serve_launch(
     launch: Launch,
     events: Arc<dyn Fn(&Event) + Send + Sync>,
     shutdown: impl Future<Output = ()>,
@@ -209,6 +195,7 @@ pub(crate) fn serve_until_killed<T>(
 
 /// How long an embedded server waits for its helper threads. A thread that writes a snapshot keeps
 /// the data directory locked until it ends, which would make a restart fail.
+#[cfg(feature = "testing")]
 const HELPERS_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Runs it, and waits at most so long for its helper threads.
@@ -300,7 +287,7 @@ async fn run(
     events: EventSink,
     shutdown: impl Future<Output = ()>,
 ) -> Result<(), ServeError> {
-    let default = || events::warnings_to(Arc::clone(&events), &launch.id);
+    let default = || Logger::new(&launch.id, |_| {});
     let logger = launch.logger.take().unwrap_or_else(default);
     spawn_local(logger.clone().log_summaries());
     let shares_ports = launch.shares_ports;

@@ -10,42 +10,19 @@ use tokio::sync::Notify;
 
 use super::events::Logger;
 use super::layout::Layout;
-use crate::config::{Config, FullConfig, HttpAddress, HttpUrl};
+use crate::config::{Config, HttpAddress, HttpUrl};
 use crate::frontend::{Handle, HttpFrontEnd};
 use crate::service::Machine;
 use crate::store::FeatureLevel;
 use crate::value_files::ValueOptions;
 
-/// How a server is started.
-#[derive(Clone, Debug)]
-pub struct ServeOptions {
-    /// Which server of the configuration file this is.
-    pub id: String,
-    /// The configuration.
-    pub config: Config,
-    /// A data directory that is not the one in the configuration.
-    pub data: Option<PathBuf>,
-    /// Where others reach it, if not as the configuration says.
-    pub address: Option<String>,
-    /// Where it listens, if not as the configuration says, nor where others reach it.
-    pub listen: Option<String>,
-    /// Addresses of a cluster's servers: it waits to be taken into that cluster, and founds none.
-    pub join: Option<Vec<String>>,
-    /// Who may reach it.
-    pub exposure: Exposure,
-    /// Its data directory is removed when it ends, so it does not warn that its cluster is new.
-    pub is_temporary: bool,
-}
-
-/// The configuration of a server, and what its caller adds to it. [`ServeOptions`] is the released
-/// form of this type. A setting of the file needs no field here.
-#[doc(hidden)]
-#[non_exhaustive]
+/// The configuration of a server, and what its caller adds to it. A setting of the file needs no
+/// field here.
 pub struct Launch {
     /// Which server of the configuration this is.
     pub id: String,
     /// The configuration.
-    pub config: FullConfig,
+    pub config: Config,
     /// Replaces the data directory in the configuration.
     pub data: Option<PathBuf>,
     /// Replaces `addr` in the configuration.
@@ -76,7 +53,7 @@ pub struct Launch {
     pub http: Option<HttpLaunch>,
     /// The listener for health checks and metrics, if the server has one.
     pub metrics: Option<MetricsLaunch>,
-    /// The log. Without it, problems that have no `Event` are passed on as warnings.
+    /// The log. Without it, the server reports only through its `Event`s.
     pub logger: Option<Logger>,
     /// Notify it to make the server reload the files of `[tls]` at once.
     pub reload: Arc<Notify>,
@@ -128,7 +105,7 @@ pub struct MetricsLaunch {
 impl Launch {
     /// The default options for the server with this ID, without an HTTP address.
     #[must_use]
-    pub fn new(id: String, config: FullConfig) -> Launch {
+    pub fn new(id: String, config: Config) -> Launch {
         Launch {
             id,
             config,
@@ -153,18 +130,6 @@ impl Launch {
             disk: None,
             name: None,
         }
-    }
-}
-
-impl From<ServeOptions> for Launch {
-    fn from(options: ServeOptions) -> Launch {
-        let ServeOptions { id, config, data, address, listen, join, exposure, is_temporary } =
-            options;
-        let listen = listen.map_or_else(|| config.listen_addresses(&id).to_vec(), |it| vec![it]);
-        // A program may have removed its own server from the list, in order to join.
-        let name = config.name_of(&id);
-        let launch = Launch::new(id, config.into());
-        Launch { data, address, name, listen, join, exposure, is_temporary, ..launch }
     }
 }
 

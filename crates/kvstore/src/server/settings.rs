@@ -19,7 +19,7 @@ use super::options::{Exposure, Launch};
 use super::text::shell_word;
 use super::warnings::insecure;
 use crate::config::{
-    Fsync, FullConfig, RaftConfig, ServerConfig, Source, TlsConfig, Url, WalMode, check_directory,
+    Config, Fsync, RaftConfig, ServerConfig, Source, TlsConfig, Url, WalMode, check_directory,
     socket_path,
 };
 use crate::frontend::LoginPolicy;
@@ -32,7 +32,7 @@ use crate::wire::handshake::Timing;
 /// because they include overrides. Read all remaining keys from `config`.
 #[derive(Debug)]
 pub(super) struct Settings {
-    pub(super) config: FullConfig,
+    pub(super) config: Config,
     pub(super) id: NodeId,
     /// Its full name, if that was given outside `config`.
     name: Option<String>,
@@ -246,7 +246,7 @@ impl Settings {
 }
 
 /// Frequent snapshots are configured to save disk space, so they make the files smaller too.
-fn value_options(config: &FullConfig) -> ValueOptions {
+fn value_options(config: &Config) -> ValueOptions {
     let defaults = ValueOptions::default();
     let file_bytes = defaults.file_bytes.min(config.raft.snapshot_every_bytes.div_ceil(2));
     ValueOptions { file_bytes, cache_bytes: config.cache_bytes, ..defaults }
@@ -338,7 +338,7 @@ fn log_io(mode: WalMode, wake: &Arc<Notify>) -> LogIo {
 }
 
 /// Settings of a log that can hold every command that this server lets in.
-pub(super) fn log_options(config: &FullConfig) -> Result<wal::Options, ServeError> {
+pub(super) fn log_options(config: &Config) -> Result<wal::Options, ServeError> {
     let mut options = wal::Options::with_segment_bytes(config.wal.segment_bytes);
     let command_bytes_max = u64::from(config.limits.command.command_bytes_max);
     options.record_bytes_max = options.record_bytes_max.max(command_bytes_max);

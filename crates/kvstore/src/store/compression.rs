@@ -123,6 +123,7 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
+    use crate::inline::InlineStore;
     use crate::store::command::{Command, CommandLimits, describe, validate};
     use crate::store::{Condition, Operation, Store, StoreLimits};
 

@@ -109,11 +109,8 @@ pub use range::{Content, KeyRange, Keys, Order};
 pub use reply::{EntryRef, KeyState, Outcome, Refusal, Reply, Revision};
 #[doc(hidden)]
 pub use version::ValueName;
-pub use version::{HistoryPage, HistoryPosition, KeyVersion, PageBudget, ScanStep};
+pub use version::{HistoryPage, HistoryPosition, KeyVersion, PageBudget};
 
-#[cfg(feature = "server")]
-#[doc(hidden)]
-pub use crate::compat::server::{Contents, Counting, Restoring};
 #[cfg(feature = "service")]
 #[doc(hidden)]
 pub use conversion::{Conversion, ConversionError, HistoryImport};
@@ -125,7 +122,7 @@ pub(crate) use history::VersionLog;
 #[cfg(feature = "service")]
 pub use history::{HistorySize, WatchReader};
 #[cfg(feature = "service")]
-pub(crate) use history::{LoadedPage, SelectedPage};
+pub use history::{LoadedPage, SelectedPage};
 #[cfg(feature = "service")]
 pub use lease::{LeaseOrigin, LeaseRecord, LeaseSeed, Leases};
 #[cfg(feature = "service")]
@@ -154,7 +151,7 @@ pub use state::{Store, StoreSize};
 #[cfg(feature = "service")]
 pub(crate) use tree::{PREFETCHED_MAX, TreePath};
 #[cfg(feature = "service")]
-pub(crate) use value::LoadedValues;
+pub use value::LoadedValues;
 #[cfg(feature = "service")]
 #[doc(hidden)]
 pub use value::{FetchedValues, HasValues, LoadError, LoadedRecords, Unloaded, WantedValues};

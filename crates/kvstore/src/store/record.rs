@@ -129,8 +129,7 @@ impl Record {
         (!self.is_stored()).then(|| EntryRef { value: self.inline_value(), ..self.without_value() })
     }
 
-    /// The key with its value, which must be inline. `crates/clippy.toml` forbids this method, so
-    /// each caller must state why the value is inline.
+    /// The key with its value, which must have been loaded.
     #[inline]
     pub(super) fn expect_entry(&self) -> EntryRef<'_> {
         assert!(!self.is_stored(), "this method requires that all values are inline");

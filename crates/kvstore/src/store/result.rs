@@ -1,7 +1,7 @@
 //! What applying a command returns.
 //!
-//! The store, the service and the front ends use only [`WriteResult`]. Snapshots, digests, the
-//! binary protocol and the released API need the older [`Applied`], which is converted here.
+//! The store, the service and the front ends use only [`WriteResult`]. Snapshots, digests and the
+//! binary protocol encode it as [`Applied`], which is converted here.
 
 use super::auth::AuthError;
 use super::txn::TxnOutcome;
@@ -46,7 +46,7 @@ pub enum WriteError {
 }
 
 impl Applied {
-    /// Converts a result to the released type, which cannot express an [`AuthError`].
+    /// Converts a result to its encoded form, which cannot express an [`AuthError`].
     #[doc(hidden)]
     #[inline]
     pub fn from_result(result: WriteResult) -> Result<Applied, AuthError> {

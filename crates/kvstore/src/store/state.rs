@@ -9,9 +9,7 @@ use super::member_attributes::MemberTable;
 use super::session::Sessions;
 use super::upload::Uploads;
 use super::value::in_memory;
-use super::{
-    EntryRef, FeatureLevel, Leases, LoadError, Record, Revision, SessionTag, StoreLimits, View,
-};
+use super::{FeatureLevel, Leases, LoadError, Record, Revision, SessionTag, StoreLimits, View};
 use std::sync::Arc;
 
 /// The state machine.
@@ -146,10 +144,9 @@ impl Store {
         self.keyspace.revision()
     }
 
-    /// The key with its value and numbers.
-    #[expect(clippy::disallowed_methods, reason = "only stores without value files use it")]
-    pub fn get(&self, key: &[u8]) -> Option<EntryRef<'_>> {
-        self.keyspace.get(key).map(Record::expect_entry)
+    /// The current version of a key. Its value may have to be loaded.
+    pub fn record(&self, key: &[u8]) -> Option<&Record> {
+        self.keyspace.get(key)
     }
 
     /// The keys as they are now, for as long as the view is held. Takes constant time.
@@ -255,19 +252,13 @@ impl Store {
     }
 
     /// A digest of everything that is replicated. Two servers that have applied the log up to the
-    /// same index have the same one. Reads the whole store.
-    pub fn hash(&self) -> u64 {
-        in_memory(self.try_hash())
-    }
-
-    /// Like [`hash`](Self::hash), and waits for stored values.
-    #[doc(hidden)]
+    /// same index have the same one. Reads the whole store, and waits for stored values.
     pub fn try_hash(&self) -> Result<u64, LoadError> {
         self.digest(Coverage::Values)
     }
 
-    /// Like [`hash`](Self::hash), with the checksum of each value in place of its bytes. It does no
-    /// I/O, and does not depend on where the values are.
+    /// Like [`try_hash`](Self::try_hash), with the checksum of each value in place of its bytes. It
+    /// does no I/O, and does not depend on where the values are.
     #[doc(hidden)]
     pub fn checksum_digest(&self) -> u64 {
         in_memory(self.digest(Coverage::Checksums))

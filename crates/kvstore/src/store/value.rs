@@ -4,10 +4,6 @@
 //! it, including the length of the value, is always in memory. A read therefore has two steps. It
 //! selects records and takes the values that are in memory, which cannot fail and does no I/O. It
 //! then loads the other values, which can fail and must not run on the thread of the event loop.
-//!
-//! The released methods that return an [`EntryRef`] cannot fail, so they require that all values
-//! are inline. No released function returns a store with value files, and `crates/clippy.toml`
-//! forbids those methods in the server.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -62,7 +58,7 @@ pub type FetchedValues = Vec<(usize, LoadedRecord<'static>)>;
 
 /// Loaded values, for a reader that selects its records a second time.
 #[derive(Debug, Default)]
-pub(crate) struct LoadedValues {
+pub struct LoadedValues {
     /// The position in `records` for the address of each stored value. The record next to it keeps
     /// the address from being reused.
     positions: BTreeMap<usize, (usize, Record)>,
@@ -186,15 +182,6 @@ impl<T> Unloaded<T> {
         if self.wanted.records.is_empty() { Ok(self.selected) } else { Err(self) }
     }
 
-    /// The result of a released method, which cannot report that a value is unreadable.
-    pub(super) fn wait(mut self) -> T
-    where
-        T: HasValues,
-    {
-        in_memory(self.fill());
-        self.selected
-    }
-
     /// Waits for the values that it lacks, and returns the complete result.
     ///
     /// # Errors
@@ -228,7 +215,6 @@ impl<T> Unloaded<T> {
 
 impl LoadedRecords {
     /// The keys with their values, in the order of the records.
-    #[expect(clippy::disallowed_methods, reason = "`Unloaded` releases them only when loaded")]
     pub fn entries(&self) -> impl ExactSizeIterator<Item = EntryRef<'_>> + Clone {
         self.0.iter().map(Record::expect_entry)
     }
@@ -293,7 +279,7 @@ impl From<LoadError> for io::Error {
     }
 }
 
-/// Unwraps the result of a released method. Only a store with value files can have an error.
+/// Unwraps the result of a computation that has loaded no value from a file.
 pub(super) fn in_memory<T: Default, E>(result: Result<T, E>) -> T {
     assert!(result.is_ok(), "this method requires that all values can be read");
     result.unwrap_or_default()

@@ -43,17 +43,6 @@ impl ValueName {
     pub const KEY_BYTES_MAX: usize = 64 << 10;
 }
 
-/// A key that a scan has looked at.
-#[derive(Clone, Copy, Debug)]
-pub struct ScanStep<'a> {
-    /// The key.
-    pub key: &'a [u8],
-    /// Its entry, if it was there at the revision of the scan.
-    pub entry: Option<EntryRef<'a>>,
-    /// How many later versions of it were passed on the way.
-    pub later_versions: u64,
-}
-
 /// A place in the history.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct HistoryPosition {

@@ -7,8 +7,8 @@ use super::auth::{Auth, AuthError, Caller, Need, authorize};
 use super::digest::Digest;
 use super::keyspace::Keyspace;
 use super::range::{KeyRange, Keys};
-use super::reply::{EntryRef, Revision};
-use super::version::{HistoryPage, HistoryPosition, PageBudget, ScanStep};
+use super::reply::Revision;
+use super::version::{HistoryPage, HistoryPosition, PageBudget};
 use crate::store::{Leases, LoadError, Order, Record, Unloaded};
 
 /// The keys of a store as they were at one revision. Later writes and compactions do not show in
@@ -72,14 +72,7 @@ impl View {
         Ok(View { revision, ..self })
     }
 
-    /// The key with its value and numbers.
-    #[expect(clippy::disallowed_methods, reason = "only stores without value files use it")]
-    pub fn get(&self, key: &[u8]) -> Option<EntryRef<'_>> {
-        self.record(key).map(Record::expect_entry)
-    }
-
-    /// Like [`get`](Self::get), without loading the value.
-    #[doc(hidden)]
+    /// The version of a key at the view's revision. Its value may have to be loaded.
     #[inline]
     pub fn record(&self, key: &[u8]) -> Option<&Record> {
         match self.revision == self.keyspace.revision() {
@@ -88,33 +81,8 @@ impl View {
         }
     }
 
-    /// The entries of a range.
-    #[expect(clippy::disallowed_methods, reason = "only stores without value files use it")]
-    pub fn range(
-        &self,
-        range: &KeyRange,
-        order: Order,
-    ) -> impl Iterator<Item = EntryRef<'_>> + use<'_> {
-        self.scan(range, order).filter_map(|step| step.entry)
-    }
-
-    /// Every key that a read of the range looks at. In the past, any amount of work may lie between
-    /// two entries, so a server measures its portions by these steps.
-    #[expect(clippy::disallowed_methods, reason = "only stores without value files use it")]
-    pub fn scan(
-        &self,
-        range: &KeyRange,
-        order: Order,
-    ) -> impl Iterator<Item = ScanStep<'_>> + use<'_> {
-        self.scan_records(range, order).map(|ScannedKey { key, record, later_versions }| ScanStep {
-            key,
-            entry: record.map(Record::expect_entry),
-            later_versions,
-        })
-    }
-
-    /// Like [`scan`](Self::scan), without loading values.
-    #[doc(hidden)]
+    /// Every key that a read of the range looks at, without loading values. At an earlier revision,
+    /// any amount of work may lie between two entries, so a server measures its work in these steps.
     pub fn scan_records(
         &self,
         range: &KeyRange,
@@ -141,20 +109,10 @@ impl View {
     }
 
     /// The changes of some keys up to the revision of the view: from a position on, or all.
+    /// Their values may have to be loaded.
     ///
     /// # Errors
     /// The position is compacted, or in the future.
-    pub fn changes(
-        &self,
-        keys: &Keys,
-        from: Option<HistoryPosition>,
-        budget: PageBudget,
-    ) -> Result<HistoryPage, Rejection> {
-        self.select_changes(keys, from, budget).map(Unloaded::wait)
-    }
-
-    /// Like [`changes`](Self::changes), without loading values.
-    #[doc(hidden)]
     pub fn select_changes(
         &self,
         keys: &Keys,

@@ -11,9 +11,6 @@ use bytes::{Buf, BufMut, Bytes, BytesMut};
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
-#[doc(hidden)]
-pub use crate::compat::wire::Age;
-
 /// The first bytes of every handshake.
 pub const MAGIC: [u8; 4] = *b"KVCT";
 /// The longest id of a server.

@@ -65,9 +65,6 @@ pub use handshake::{
 pub use request::{Consistency, Request, Route};
 pub use response::{ErrorCode, LeaderHint, RequestOutcome, Response};
 
-#[doc(hidden)]
-pub use crate::compat::wire::save;
-
 /// The oldest version of the protocol that this build speaks: that of release 0.1.2.
 pub const PROTOCOL_VERSION_MIN: u16 = 7;
 /// The latest version of the protocol that this build speaks.

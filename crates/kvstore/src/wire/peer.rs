@@ -18,9 +18,6 @@ use raft::replica::SnapshotMessage;
 use raft::wire::body::{MessageBody, SnapshotMessageBody};
 use serde::{Deserialize, Serialize};
 
-#[doc(hidden)]
-pub use crate::compat::wire::{Addressee, STANDING, encode_standing};
-
 /// What the log takes, the wire carries.
 const _: () = assert!(ADDRESS_BYTES_MAX == Configuration::ADDRESS_BYTES_MAX as usize);
 

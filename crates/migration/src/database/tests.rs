@@ -163,7 +163,7 @@ fn what_is_changed_is_reported_and_allows_no_more_than_etcd_did() {
 
     let store = load(&file, &contents);
     assert_eq!((store.revision(), store.level()), (Revision(71), FeatureLevel::LARGE));
-    let leases = [b"leased", b"orphan"].map(|key| store.get(key).unwrap().lease);
+    let leases = [b"leased", b"orphan"].map(|key| store.record(key).unwrap().lease());
     assert_eq!(leases, [LeaseId::new(u64::MAX), None]);
     assert_eq!(store.auth().user("ana").unwrap().password(), &Password::Removed);
     let permissions = [Permission::from_etcd(PermissionKind::ReadWrite, "b".into(), "".into())];
@@ -221,7 +221,7 @@ fn a_backup_keeps_a_revision_that_has_no_change() {
     etcd.insert("meta", b"finishedCompactRev", revision_key(70));
     let file = etcd.file();
     let store = load_history(&back_up(&load(&file, &read(&file).unwrap())));
-    assert!(store.revision() == Revision(71) && store.get(b"key").is_some());
+    assert!(store.revision() == Revision(71) && store.record(b"key").is_some());
 }
 
 proptest! {
@@ -243,7 +243,7 @@ proptest! {
         let mut file = etcd.file();
         let store = load(&file, &read(&file).unwrap());
         for (key, revision) in expected {
-            prop_assert_eq!(store.get(&[key]).map(|it| it.state.mod_revision.0), revision);
+            prop_assert_eq!(store.record(&[key]).map(|it| it.state().mod_revision.0), revision);
         }
         for (page, offset, byte) in changes {
             let at = page % (file.len() / 4096) * 4096 + usize::from(offset);

@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-use kvstore::config::FullConfig;
+use kvstore::config::Config;
 use kvstore::server::{Level, StandaloneTls, takeover_cluster_name};
 use kvstore::store::Ttl;
 
@@ -46,7 +46,7 @@ pub struct Identity {
 /// The other flags. Each method fails with [`Error::Flags`].
 pub trait Flags {
     /// The configuration of the server.
-    fn configure(&self, identity: &Identity) -> Result<FullConfig, Error>;
+    fn configure(&self, identity: &Identity) -> Result<Config, Error>;
     /// Checks its certificates, without creating a file.
     fn check_certificates(&self, identity: &Identity) -> Result<(), Error>;
     /// Loads them. A self-signed one is kept in `directory`.

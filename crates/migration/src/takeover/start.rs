@@ -4,7 +4,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Instant;
 
-use kvstore::config::{FullConfig, format_size};
+use kvstore::config::{Config, format_size};
 use kvstore::server::{Level, StandaloneTls};
 use tokio::task::LocalSet;
 
@@ -68,7 +68,7 @@ pub struct Takeover {
     _lock: Lock,
     surveyed: Surveyed,
     has_lost_state: bool,
-    config: FullConfig,
+    config: Config,
     tls: StandaloneTls,
 }
 
@@ -141,7 +141,7 @@ fn configure(
     options: &Options,
     flags: &dyn Flags,
     record: &Record,
-) -> Result<(FullConfig, StandaloneTls), Error> {
+) -> Result<(Config, StandaloneTls), Error> {
     let identity = Identity::of(record);
     Ok((flags.configure(&identity)?, flags.load_tls(&identity, &options.data)?))
 }
@@ -201,7 +201,7 @@ fn survey(
 async fn install(
     (plan, accepted): (Plan, Option<Plan>),
     voter: &Voter,
-    config: &FullConfig,
+    config: &Config,
     progress: OnProgress<'_>,
 ) -> Result<(), Error> {
     let (record, directory) = (voter.record().clone(), voter.directory.clone());

@@ -8,7 +8,7 @@ use std::fs::{self, File};
 use std::io::{self, BufRead, BufReader, Read, Write};
 use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
 
-use kvstore::config::FullConfig;
+use kvstore::config::Config;
 use kvstore::server::{Pace, Staging, restore_member};
 use kvstore::store::{Revision, Store};
 use raft::StateMachine;
@@ -204,7 +204,7 @@ impl States {
         &self,
         (decided, me): (&Plan, &Peer),
         accepted: Option<&Plan>,
-        config: &FullConfig,
+        config: &Config,
     ) -> Result<(), Error> {
         let (path, member) = (self.directory.kvctl(), (&decided.cluster()?, decided.member(me)?));
         // The server loads the state again, and need not wait until this copy is freed.

@@ -45,8 +45,6 @@ mod validate;
 
 use std::collections::BTreeMap;
 
-#[doc(hidden)]
-pub use crate::compat::node::*;
 pub use actions::{
     Actions, Append, ChangeEnded, ChangeOutcome, Fetch, LeadershipChanged, ProposalEnded,
     ProposalOutcome, ReadEnded, SnapshotOffer, SnapshotPoint, TransferEnded, TransferOutcome,

@@ -56,11 +56,7 @@ mod startup;
 mod unreadable_segments;
 
 #[doc(hidden)]
-pub use crate::compat::Home;
-#[doc(hidden)]
-pub use crate::compat::storage::*;
 pub use atomic_file::lock_data_dir;
-#[doc(hidden)]
 pub use attachments::{AddOptions, Attachment, AttachmentId, AttachmentSettings, Attachments};
 pub use damaged::ReadBack;
 pub use data_dir::{DataDir, DataDirError, check_data_loss_marker, recovered_directory};

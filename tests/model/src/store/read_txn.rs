@@ -5,6 +5,7 @@ use kvstore::store::{PageBudget, View};
 
 use super::StoreModel;
 use super::leases::NewLeases;
+use crate::InlineView;
 use crate::Mismatch;
 
 impl StoreModel {

@@ -73,8 +73,11 @@ impl Levels {
             _ => (&mut self.latest_snapshots, (6, Some(9))),
         };
         *count += 1;
-        // The version follows the kind of the first record. A restore holds the others to it.
-        let versions = (Store::state_version(image), image.records(|head| Err(head[1])).err());
+        // The version follows the length and the kind of the first record. A restore holds the
+        // other records to it.
+        let mut records = Vec::new();
+        Store::write(image.clone(), &mut records).unwrap();
+        let versions = (Store::state_version(image), records.get(5).copied());
         if versions == due {
             return Ok(());
         }

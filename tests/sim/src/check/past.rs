@@ -11,6 +11,7 @@ use kvstore::store::txn::{
 };
 use kvstore::store::{HistoryPosition, KeyVersion, Keys, PageBudget, Rejection, Revision, View};
 use kvstore::wire::request::{Content, Order};
+use model::InlineView;
 use raft::node::Index;
 
 use super::Broken;

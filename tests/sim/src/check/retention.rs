@@ -6,6 +6,7 @@ use std::time::Duration;
 use kvstore::config::HistoryConfig;
 use kvstore::leader::maintenance::LeaderState;
 use kvstore::store::{Action, HistoryPosition, Keys, PageBudget, Revision};
+use model::InlineView;
 
 use super::Broken;
 use super::quota::may_need_space;

@@ -9,6 +9,7 @@ use kvstore::store::txn::{OperationResult, ResultsPosition};
 use kvstore::store::{Action, Applied, FeatureLevel, KeyRange, PageBudget, SessionTag, Ttl, View};
 use kvstore::wire::lease::LeaseSubject;
 use kvstore::wire::request::Consistency;
+use model::InlineView;
 
 use crate::agenda::{MILLISECOND, Moment};
 use crate::check::Broken;

@@ -13,7 +13,7 @@ use std::sync::mpsc::{self, Receiver};
 use std::time::Duration;
 use std::{mem, thread};
 
-use kvstore::config::FullConfig;
+use kvstore::config::Config;
 use kvstore::server::{Level, Logger, Record, TurnRunner};
 use kvstore::service::Machine;
 use raft::node::{Envelope, Message, Node};
@@ -74,7 +74,7 @@ struct DemoTurns {
 }
 
 impl DemoTurns {
-    fn start(logger: Logger, config: &FullConfig) -> Box<dyn TurnRunner> {
+    fn start(logger: Logger, config: &Config) -> Box<dyn TurnRunner> {
         let read = || {
             let line = io::stdin().lock().lines().next()?.ok()?;
             serde_json::from_str::<Control>(&line).ok()

@@ -141,6 +141,6 @@ mod tests {
         for txn in keys.iter().map(join).chain([leave(0, 2), leave(1, 3), leave(2, 3)]) {
             store.apply(store.applied() + 1, &txn.to_command()).unwrap();
         }
-        assert_eq!(keys.each_ref().map(|key| store.get(key).is_some()), [true, false, true]);
+        assert_eq!(keys.each_ref().map(|key| store.record(key).is_some()), [true, false, true]);
     }
 }

@@ -33,7 +33,7 @@ async fn a_key_is_read_and_written() {
     let story = async {
         assert_eq!(client.set("ana", "4").await, Ok(done()));
         assert_eq!(client.get("ana").await, Ok(value("4")));
-        assert_eq!(client.get_stale("ana").await, Ok(value("4")));
+        assert_eq!(client.get_with("ana", Consistency::Stale).await, Ok(value("4")));
     };
     tokio::join!(story, script);
 }
@@ -80,7 +80,7 @@ async fn a_leader_that_was_only_heard_of_is_found() {
 #[tokio::test]
 async fn a_client_tied_to_a_follower_is_told_who_leads() {
     let (s1, s2) = (Fake::start("s1").await, Fake::start("s2").await);
-    let options = ClientOptions { redirect: Redirect::Never, ..options(&[&s1, &s2], PATIENCE) };
+    let options = Settings { redirect: Redirect::Never, ..options(&[&s1, &s2], PATIENCE) };
     let client = Client::new(options).unwrap();
     let leader = LeaderHint { address: "127.0.0.1:10000".to_owned(), ..s2.hint(6) };
     let script = async {
@@ -106,7 +106,7 @@ async fn a_server_that_is_down_is_passed_over_at_once() {
     let s2 = Fake::start("s2").await;
     let (gone, _socket) = nowhere("s1");
     let endpoints = vec![gone, s2.endpoint()];
-    let client = Client::new(ClientOptions { endpoints, ..options(&[], PATIENCE) }).unwrap();
+    let client = Client::new(Settings { endpoints, ..options(&[], PATIENCE) }).unwrap();
     let script = async {
         let mut peer = s2.accept().await;
         let (id, _) = peer.request().await;
@@ -135,7 +135,7 @@ async fn a_hint_at_a_server_that_is_gone_does_not_lead_into_a_loop() {
     let s2 = Fake::start("s2").await;
     let (gone, _socket) = nowhere("s1");
     let endpoints = vec![gone.clone(), s2.endpoint()];
-    let client = Client::new(ClientOptions { endpoints, ..options(&[], PATIENCE) }).unwrap();
+    let client = Client::new(Settings { endpoints, ..options(&[], PATIENCE) }).unwrap();
     let script = async {
         let mut peer = s2.accept().await;
         for _ in 0..3 {
@@ -156,7 +156,7 @@ async fn a_server_that_insists_on_one_that_is_gone_is_not_flooded() {
     let s2 = Fake::start("s2").await;
     let (gone, _socket) = nowhere("s1");
     let endpoints = vec![gone.clone(), s2.endpoint()];
-    let client = Client::new(ClientOptions { endpoints, ..options(&[], SHORT) }).unwrap();
+    let client = Client::new(Settings { endpoints, ..options(&[], SHORT) }).unwrap();
     let asked = std::cell::Cell::new(0);
     let script = async {
         let insist = |_| {
@@ -178,8 +178,7 @@ async fn a_server_that_insists_on_one_that_is_gone_is_not_flooded() {
 #[tokio::test]
 async fn nobody_to_be_reached_means_that_nothing_was_sent() {
     let [(s1, _first_socket), (s2, _second_socket)] = ["s1", "s2"].map(nowhere);
-    let options =
-        ClientOptions { endpoints: vec![s1, s2], timeout: SHORT, ..ClientOptions::default() };
+    let options = Settings { endpoints: vec![s1, s2], timeout: SHORT, ..Settings::default() };
     let addresses: Vec<String> = options.endpoints.iter().map(|it| it.address.clone()).collect();
     let error = Client::new(options).unwrap().set("a", "1").await.unwrap_err();
     assert!(matches!(error, ClientError::Unreachable { .. }));
@@ -247,11 +246,11 @@ async fn something_else_at_the_address_is_called_what_it_is() {
 async fn another_server_or_cluster_at_the_address_is_not_talked_to() {
     let (s1, s2) = (Fake::start("s1").await, Fake::start("s2").await);
     let swapped = Endpoint { id: Some("s1".to_owned()), address: s2.address.clone() };
-    let options = ClientOptions {
+    let options = Settings {
         endpoints: vec![swapped, s1.endpoint()],
         cluster: Some("live".to_owned()),
         timeout: PATIENCE,
-        redirect: Redirect::Follow,
+        ..Settings::default()
     };
     let client = Client::new(options).unwrap();
     let script = async {
@@ -303,7 +302,7 @@ async fn every_server_tells_how_it_is_or_why_not() {
     let s1 = Fake::start("s1").await;
     let (gone, _socket) = nowhere("s2");
     let endpoints = vec![s1.endpoint(), gone.clone()];
-    let client = Client::new(ClientOptions { endpoints, ..options(&[], PATIENCE) }).unwrap();
+    let client = Client::new(Settings { endpoints, ..options(&[], PATIENCE) }).unwrap();
     let script = async {
         s1.accept().await.answer_all(|_| s1.status(ServerRole::Leader, 7)).await;
     };

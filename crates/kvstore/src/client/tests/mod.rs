@@ -28,9 +28,41 @@ const PATIENCE: Duration = Duration::from_secs(10);
 /// For stories that end with the deadline.
 const SHORT: Duration = Duration::from_millis(300);
 
-fn options(servers: &[&Fake], timeout: Duration) -> ClientOptions {
+type Client = Transport;
+
+/// Shorthands for the stories.
+impl Transport {
+    async fn get(&self, key: impl AsRef<[u8]>) -> Result<Value, ClientError> {
+        self.get_with(key, Consistency::Linearizable).await
+    }
+
+    async fn get_with(
+        &self,
+        key: impl AsRef<[u8]>,
+        consistency: Consistency,
+    ) -> Result<Value, ClientError> {
+        let response = self.read(Bytes::copy_from_slice(key.as_ref()), consistency, None).await?;
+        let found = found_by_get(response).map(|(value, _lease)| value);
+        found.map_err(|other| ClientError::Invalid(diagnose::unexpected(*other).to_string()))
+    }
+
+    async fn set(
+        &self,
+        key: impl AsRef<[u8]>,
+        value: impl AsRef<[u8]>,
+    ) -> Result<Reply, ClientError> {
+        let (key, value, condition) = (key.as_ref(), value.as_ref(), Condition::None);
+        self.write(Operation::Set { key, value, condition }, WriteOptions::default()).await
+    }
+
+    async fn scan(&self, scan: Scan) -> Result<KeyStream, ScanError> {
+        self.scan_within(scan, None, None).await
+    }
+}
+
+fn options(servers: &[&Fake], timeout: Duration) -> Settings {
     let endpoints = servers.iter().map(|server| server.endpoint()).collect();
-    ClientOptions { endpoints, timeout, ..ClientOptions::default() }
+    Settings { endpoints, timeout, ..Settings::default() }
 }
 
 fn client(servers: &[&Fake], timeout: Duration) -> Client {
@@ -74,9 +106,8 @@ fn tag(write: &Write) -> SessionTag {
 }
 
 #[test]
-fn released_streams_keep_their_auto_traits() {
+fn streams_can_move_between_threads() {
     fn require<T: Send + Sync + std::panic::UnwindSafe + std::panic::RefUnwindSafe>() {}
     require::<crate::ListStream>();
-    require::<ScanStream>();
     require::<SnapshotStream>();
 }

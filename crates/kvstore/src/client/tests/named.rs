@@ -1,6 +1,7 @@
 //! Writes that have a name before they are sent, against a server with a store.
 
 use super::*;
+use crate::inline::InlineStore;
 use crate::store::{SessionLimits, Store, StoreLimits};
 use std::cell::{Cell, RefCell};
 
@@ -55,7 +56,7 @@ async fn a_client_may_name_every_write() {
     let machine = Machine::new(StoreLimits::default());
     let story = async {
         for n in 1..=5000 {
-            let id = client.transport.reserve_request().await.unwrap();
+            let id = client.reserve_request().await.unwrap();
             if let Err(error) = client.write(A, named(id)).await {
                 panic!("write {n}: definite={} {error}", error.is_definite());
             }
@@ -70,7 +71,7 @@ async fn a_name_that_is_used_twice_at_a_time_does_not_hide_a_write() {
     let client = client(&[&s1], PATIENCE);
     let machine = Machine::new(StoreLimits::default());
     let story = async {
-        let id = client.transport.reserve_request().await.unwrap();
+        let id = client.reserve_request().await.unwrap();
         machine.refuse.set(1);
         let other = async {
             tokio::time::sleep(Duration::from_millis(5)).await;
@@ -93,7 +94,7 @@ async fn a_name_that_another_process_used_first_does_not_hide_its_write() {
     limits.sessions.sessions_max = 1;
     let machine = Machine::new(limits);
     let story = async {
-        let id = owner.transport.reserve_request().await.unwrap();
+        let id = owner.reserve_request().await.unwrap();
         worker.write(A, named(id)).await.unwrap();
         worker.set("b", "1").await.unwrap();
         owner.write(A, named(id)).await
@@ -109,7 +110,7 @@ async fn a_name_outlives_a_refusal() {
     let client = client(&[&s1], SHORT);
     let machine = Machine::new(StoreLimits::default());
     let story = async {
-        let id = client.transport.reserve_request().await.unwrap();
+        let id = client.reserve_request().await.unwrap();
         machine.refuse.set(1000);
         let refused = client.write(A, named(id)).await.unwrap_err();
         assert!(refused.is_definite(), "{refused:?}");
@@ -139,7 +140,7 @@ async fn a_completed_write_keeps_its_reply_for_exactly_one_window() {
         let session_bytes = || machine.store.borrow().size().session_bytes;
         client.set("b", "1").await.unwrap();
         let plain_bytes = session_bytes();
-        let id = client.transport.reserve_request().await.unwrap();
+        let id = client.reserve_request().await.unwrap();
         let original = client.write(A, named(id)).await.unwrap();
         for _ in 1..window() {
             client.set("b", "1").await.unwrap();
@@ -166,12 +167,12 @@ async fn a_retry_is_accepted_although_the_store_has_not_seen_the_window_move() {
         client.set("b", "1").await.unwrap();
         let mut ids = Vec::new();
         for _ in 0..2 * window() {
-            ids.push(client.transport.reserve_request().await.unwrap());
+            ids.push(client.reserve_request().await.unwrap());
         }
         // The tag is that of another process, which knows only the ID.
         let (oldest, newest) = (ids[ids.len() / 2], ids[ids.len() - 1]);
         for id in [newest, oldest] {
-            drop(client.transport.inner.sessions.take_reserved(&id).expect("it is still valid"));
+            drop(client.inner.sessions.take_reserved(&id).expect("it is still valid"));
             client.write(A, named(id)).await.unwrap();
         }
     })
@@ -181,7 +182,7 @@ async fn a_retry_is_accepted_although_the_store_has_not_seen_the_window_move() {
 #[tokio::test]
 async fn a_mistyped_sequence_does_not_stop_the_writes_of_its_session() {
     with_store(async |client, machine| {
-        let id = client.transport.reserve_request().await.unwrap();
+        let id = client.reserve_request().await.unwrap();
         let mistyped = RequestId { sequence: u64::MAX, ..id };
         client.write(A, named(mistyped)).await.unwrap();
         client.set("b", "1").await.unwrap();

@@ -114,7 +114,7 @@ async fn no_leader_tells_how_every_server_was_found() {
     let (s1, s2) = (Fake::start("s1").await, Fake::start("s2").await);
     let gone = Endpoint { id: Some("s3".to_owned()), address: "127.0.0.1:1".to_owned() };
     let endpoints = vec![s1.endpoint(), s2.endpoint(), gone];
-    let client = Client::new(ClientOptions { endpoints, ..options(&[], SHORT) }).unwrap();
+    let client = Client::new(Settings { endpoints, ..options(&[], SHORT) }).unwrap();
     let script = async {
         let electing = s1.accept().await.answer_all(|request| match request {
             Request::Status(_) => s1.status(ServerRole::Candidate, 9),

@@ -38,8 +38,8 @@ async fn a_scan_comes_in_parts_of_one_revision() {
     let story = async { client.scan(scan).await.unwrap().collect().await.unwrap() };
     let (result, _peers) = tokio::join!(story, script);
     assert_eq!(result.revision, Revision(9));
-    assert_eq!(result.entries, [entry("a/1"), entry("a/2"), entry("a/3")]);
-    assert_eq!((result.count, result.rest), (3, Rest::Some));
+    assert_eq!(result.entries, ["a/1", "a/2", "a/3"].map(|key| entry(key).into()));
+    assert_eq!((result.count, result.has_more), (3, true));
 }
 
 #[tokio::test]
@@ -56,12 +56,12 @@ async fn a_count_needs_no_keys() {
     let scan = Scan { content: crate::wire::request::Content::CountOnly, ..Scan::prefix("") };
     let story = async { client.scan(scan).await.unwrap().collect().await.unwrap() };
     let (result, _peers) = tokio::join!(story, script);
-    assert_eq!((result.count, result.rest), (7, Rest::None));
+    assert_eq!((result.count, result.has_more), (7, false));
 }
 
 #[tokio::test]
 async fn a_count_up_to_a_limit_says_whether_there_is_more() {
-    for (there, counted, rest) in [(1, 1, Rest::None), (2, 2, Rest::None), (3, 2, Rest::Some)] {
+    for (there, counted, has_more) in [(1, 1, false), (2, 2, false), (3, 2, true)] {
         let s1 = Fake::start("s1").await;
         let client = client(&[&s1], PATIENCE);
         let script = async {
@@ -78,7 +78,7 @@ async fn a_count_up_to_a_limit_says_whether_there_is_more() {
         let scan = Scan { content, limit: Some(2), ..Scan::prefix("") };
         let story = async { client.scan(scan).await.unwrap().collect().await.unwrap() };
         let (result, _peers) = tokio::join!(story, script);
-        assert_eq!((result.count, result.rest), (counted, rest), "{there} keys");
+        assert_eq!((result.count, result.has_more), (counted, has_more), "{there} keys");
     }
 }
 
@@ -94,7 +94,7 @@ async fn a_scan_that_breaks_off_is_an_error_and_not_a_short_answer() {
     };
     let story = async {
         let mut stream = client.scan(Scan::prefix("")).await.unwrap();
-        assert_eq!(stream.next().await, Ok(Some(entry("a"))));
+        assert_eq!(stream.next().await, Ok(Some(entry("a").into())));
         let error = stream.next().await.unwrap_err();
         assert!(error.to_string().contains("connection lost before the response"), "{error}");
         assert_eq!(stream.next().await, Ok(None), "there is nothing behind an error");
@@ -117,5 +117,5 @@ async fn a_scan_starts_over_elsewhere_if_its_first_part_does_not_come() {
     };
     let story = async { client.scan(Scan::prefix("")).await.unwrap().collect().await.unwrap() };
     let (result, _peers) = tokio::join!(story, script);
-    assert_eq!(result.entries, [entry("a")]);
+    assert_eq!(result.entries, [entry("a").into()]);
 }

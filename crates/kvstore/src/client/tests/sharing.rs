@@ -162,7 +162,7 @@ fn a_runtime_that_stands_still_holds_up_no_other() {
         });
     });
     let endpoints = vec![addresses.recv().unwrap()];
-    let options = ClientOptions { endpoints, timeout: PATIENCE, ..ClientOptions::default() };
+    let options = Settings { endpoints, timeout: PATIENCE, ..Settings::default() };
     let client = Client::new(options).unwrap();
     let (done, is_done) = std::sync::mpsc::channel::<()>();
     let (asked, has_asked) = std::sync::mpsc::channel();
@@ -184,7 +184,7 @@ fn a_runtime_that_stands_still_holds_up_no_other() {
 #[test]
 fn a_call_outside_of_a_runtime_is_an_error() {
     let endpoints = vec![Endpoint { id: None, address: "127.0.0.1:1".to_owned() }];
-    let client = Client::new(ClientOptions { endpoints, ..ClientOptions::default() }).unwrap();
+    let client = Client::new(Settings { endpoints, ..Settings::default() }).unwrap();
     let mut call = std::pin::pin!(client.get("ana"));
     let mut context = std::task::Context::from_waker(std::task::Waker::noop());
     let std::task::Poll::Ready(Err(error)) = call.as_mut().poll(&mut context) else {

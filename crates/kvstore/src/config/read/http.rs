@@ -4,8 +4,8 @@ use std::net::IpAddr;
 
 use super::{Table, servers};
 use crate::config::{
-    ConfigError, FullConfig, HttpAddress, HttpConfig, HttpUrl, InvalidAddress, Scheme,
-    ServerConfig, TlsMode, TracingConfig, parse_address,
+    Config, ConfigError, HttpAddress, HttpConfig, HttpUrl, InvalidAddress, Scheme, ServerConfig,
+    TlsMode, TracingConfig, parse_address,
 };
 use crate::store::upload::REQUEST_BYTES_MAX;
 
@@ -102,7 +102,7 @@ fn urls(table: &Table<'_>, key: &str) -> Result<Vec<HttpUrl>, ConfigError> {
 }
 
 /// Checks that every `https` listener has a certificate. An advertised URL may be that of a proxy.
-pub(super) fn check_schemes(config: &FullConfig) -> Result<(), ConfigError> {
+pub(super) fn check_schemes(config: &Config) -> Result<(), ConfigError> {
     if config.tls.as_ref().is_some_and(|tls| tls.mode != TlsMode::Off) {
         return Ok(());
     }

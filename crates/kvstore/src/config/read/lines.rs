@@ -6,7 +6,7 @@ use toml::de::{DeTable, DeValue};
 
 use super::File;
 
-/// The lines of a valid file, by the names that `FullConfig::settings` uses.
+/// The lines of a valid file, by the names that `Config::settings` uses.
 pub(super) fn of(file: File<'_>, root: &DeTable<'_>) -> BTreeMap<String, u64> {
     let mut lines = BTreeMap::new();
     add(file, "", root, &mut lines);

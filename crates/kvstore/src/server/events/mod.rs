@@ -41,18 +41,6 @@ use crate::store::FeatureLevel;
 /// The callback of a program that runs a server. It receives every [`Event`], also a repeated one.
 pub(super) type EventSink = Arc<dyn Fn(&Event) + Send + Sync>;
 
-/// Returns the logger for a program that has only such a callback. The program receives the
-/// problems that have no [`Event`] as warnings, except for those that depend on the machine's load:
-/// it may treat any warning as a failure.
-pub(super) fn warnings_to(events: EventSink, server: &str) -> Logger {
-    Logger::new(server, move |record| {
-        let depends_on_load = matches!(record.name, "slow-request" | "follower-silent");
-        if record.level >= Level::Warn && !depends_on_load && !EVENT_NAMES.contains(&record.name) {
-            events(&Event::Warning { text: format!("{}: {}", record.name, record.message) });
-        }
-    })
-}
-
 /// One thing that happened.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Event {

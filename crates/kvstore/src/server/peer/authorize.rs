@@ -16,7 +16,7 @@ use super::credential::PeerCredential;
 use super::join_requests::JoinRequest;
 use super::open_connection::OpenConnection;
 use super::{Peers, server_addresses};
-use crate::config::{FullConfig, TlsConfig, Url, host_of, is_loopback};
+use crate::config::{Config, TlsConfig, Url, host_of, is_loopback};
 use crate::server::bootstrap::BootstrapState;
 use crate::server::local::{LocalMember, Phase};
 use crate::server::tls::{PeerCertificate, Port, Rejections};
@@ -79,7 +79,7 @@ impl Authorizer {
     pub(in crate::server) fn set_configured_servers(
         &mut self,
         local: &LocalMember,
-        config: &FullConfig,
+        config: &Config,
     ) {
         if local.cluster.is_empty() || local.cluster == config.cluster {
             self.configured = server_addresses(config);

@@ -66,7 +66,7 @@ pub(super) use self::own_address::OwnAddress;
 pub(super) use self::relocation::Relocation;
 use self::report_cache::ReportCache;
 use super::local::LocalMember;
-use crate::config::FullConfig;
+use crate::config::Config;
 use crate::peer_identity::{KnownPeers, SILENCE_MAX};
 use crate::service::{ForwardMessage, SendError};
 use crate::store::FeatureLevel;
@@ -223,7 +223,7 @@ impl Peers {
 }
 
 /// The servers of a configuration that have valid IDs.
-fn server_addresses(config: &FullConfig) -> Vec<ServerAddr> {
+fn server_addresses(config: &Config) -> Vec<ServerAddr> {
     let servers = config.servers.iter().filter_map(|server| {
         Some(ServerAddr { id: NodeId::new(&server.id).ok()?, address: server.address.clone() })
     });

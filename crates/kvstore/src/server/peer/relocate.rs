@@ -30,7 +30,7 @@ use super::{Peers, server_addresses};
 use crate::client::{
     Cause, Endpoint, Security, ServerCondition, ServerStatus, Settings, Transport,
 };
-use crate::config::FullConfig;
+use crate::config::Config;
 use crate::server::error::ServeError;
 use crate::server::events::Event;
 use crate::server::events::event_log::EventLog;
@@ -137,7 +137,7 @@ async fn read_file_again(server: &SharedServer) {
     };
     let Some(path) = path else { return };
     // On another thread: the disk may be a slow one.
-    let read = spawn_blocking(move || FullConfig::load(&path)).await;
+    let read = spawn_blocking(move || Config::load(&path)).await;
     let mut server = server.borrow_mut();
     let relocation = &mut server.relocation;
     relocation.file_read = Some(Instant::now());

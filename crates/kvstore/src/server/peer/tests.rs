@@ -16,7 +16,7 @@ use super::authorize::Permission;
 use super::dial::{self, ConnectError, Purpose};
 use super::open_connection::OpenConnection;
 use super::verify::verify_by_dial_back;
-use crate::config::{Config, FullConfig};
+use crate::config::Config;
 use crate::peer_identity::{Decision, PeerSession};
 use crate::server::error::{Failures, ServeError};
 use crate::server::events::event_log::EventLog;
@@ -64,8 +64,8 @@ fn server_of(medium: &SimDisk, file: &str) -> (SharedServer, mpsc::UnboundedRece
     (Rc::new(server.into()), failed)
 }
 
-fn config(file: &str) -> FullConfig {
-    Config::parse(Path::new("kv.toml"), file).unwrap().into()
+fn config(file: &str) -> Config {
+    Config::parse(Path::new("kv.toml"), file).unwrap()
 }
 
 /// The server reads its configuration file again.

@@ -21,7 +21,7 @@ use raft::storage::{
 
 use super::error::ServeError;
 use super::layout::Layout;
-use crate::config::{Config, FullConfig};
+use crate::config::Config;
 use crate::service::{Machine, member_number};
 use crate::store::{Revision, Store, StoreLimits};
 
@@ -63,14 +63,15 @@ pub struct Salvaged {
 ///
 /// # Errors
 /// There is no such directory, it is no server's or in use, what was said contradicts it, or
-/// nothing in it can be served. [`ServeError::Runtime`] if the system clock, which determines the
-/// first revision of the new cluster, is implausible or behind the saved revision.
+/// nothing in it can be served. Or the system clock, which determines the first revision of the new
+/// cluster, is implausible or behind the saved revision. That revision is at least `min_revision`.
 pub fn prepare_recovery(
     directory: &Path,
     config: &Config,
     wanted: &RecoveryOptions,
-) -> Result<Recovery, ServeError> {
-    prepare_recovery_at(directory, &config.clone().into(), wanted, None).map_err(serve_error)
+    min_revision: Option<u64>,
+) -> Result<Recovery, NewClusterError> {
+    prepare(directory, config, wanted, min_revision, None)
 }
 
 /// Like [`prepare_recovery`], but the member keeps its ID in etcd's API.
@@ -80,7 +81,7 @@ pub fn prepare_recovery(
 #[doc(hidden)]
 pub fn prepare_forced_cluster(
     directory: &Path,
-    config: &FullConfig,
+    config: &Config,
     wanted: &RecoveryOptions,
 ) -> Result<Recovery, ServeError> {
     prepare(directory, config, wanted, None, Some(member_number)).map_err(serve_error)
@@ -93,22 +94,9 @@ fn serve_error(error: NewClusterError) -> ServeError {
     }
 }
 
-/// Like [`prepare_recovery`], but the new cluster starts at `min_revision` or higher.
-///
-/// # Errors
-/// The same as for `prepare_recovery`.
-pub fn prepare_recovery_at(
-    directory: &Path,
-    config: &FullConfig,
-    wanted: &RecoveryOptions,
-    min_revision: Option<u64>,
-) -> Result<Recovery, NewClusterError> {
-    prepare(directory, config, wanted, min_revision, None)
-}
-
 fn prepare(
     directory: &Path,
-    config: &FullConfig,
+    config: &Config,
     wanted: &RecoveryOptions,
     min_revision: Option<u64>,
     number: Option<fn(&Configuration, Member) -> u64>,

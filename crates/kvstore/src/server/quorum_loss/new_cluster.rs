@@ -3,7 +3,7 @@
 use raft::storage::{LogIo, LogOptions, Preallocation, QuorumLossError, SnapshotOptions};
 
 use super::first_revision::FirstRevisionError;
-use crate::config::FullConfig;
+use crate::config::Config;
 use crate::server::error::ServeError;
 use crate::server::settings::log_options;
 
@@ -24,7 +24,7 @@ impl From<QuorumLossError> for NewClusterError {
     }
 }
 
-pub(super) fn offline_log_options(config: &FullConfig) -> Result<LogOptions, ServeError> {
+pub(super) fn offline_log_options(config: &Config) -> Result<LogOptions, ServeError> {
     // Whatever a server of this configuration may risk, this is done once and for good.
     let wal = wal::Options { fsync: wal::Fsync::Always, ..log_options(config)? };
     Ok(LogOptions {

@@ -15,7 +15,7 @@ use raft::storage::{
 
 use super::first_revision::FirstRevision;
 use super::new_cluster::{NewClusterError, offline_log_options};
-use crate::config::{FullConfig, check_directory};
+use crate::config::{Config, check_directory};
 use crate::machine::{load_saved_store, write_imported};
 use crate::server::error::ServeError;
 use crate::store::{FeatureLevel, ImportedState, KeyVersion, Revision, Store};
@@ -79,7 +79,7 @@ pub fn check_restore_directory(directory: &Path) -> Result<(), ServeError> {
 /// safe first revision.
 pub fn restore(
     directory: &Path,
-    config: &FullConfig,
+    config: &Config,
     (snapshot, saved): (&SnapshotFile, Revision),
     scratch: Arc<ValueFiles>,
     plan: &RestorePlan,
@@ -114,7 +114,7 @@ pub fn restore(
 /// The same as for `restore`, or `keys` returned an error or an invalid key.
 pub fn restore_imported(
     directory: &Path,
-    config: &FullConfig,
+    config: &Config,
     state: &ImportedState,
     keys: impl ExactSizeIterator<Item = io::Result<KeyVersion>>,
     plan: &RestorePlan,
@@ -139,7 +139,7 @@ pub fn restore_imported(
 /// The same as for `restore`.
 pub fn restore_with_history(
     directory: &Path,
-    config: &FullConfig,
+    config: &Config,
     mut store: Store,
     plan: &RestorePlan,
 ) -> Result<Restored, NewClusterError> {
@@ -164,7 +164,7 @@ pub fn restore_with_history(
 /// The directory is in use or not empty, or the disk failed.
 pub fn restore_member(
     directory: &Path,
-    config: &FullConfig,
+    config: &Config,
     member: (&InitialCluster, Member),
     state: Option<(SnapshotPoint, impl FnOnce(&mut dyn Write) -> io::Result<()>)>,
 ) -> Result<(), ServeError> {
@@ -191,7 +191,7 @@ impl Prepared {
     /// The directory is created last, so an error before that leaves nothing behind.
     fn new(
         directory: &Path,
-        config: &FullConfig,
+        config: &Config,
         saved: Revision,
         plan: &RestorePlan,
     ) -> Result<Prepared, NewClusterError> {

@@ -20,7 +20,7 @@ use raft::node::{Configuration, Member, Position, SnapshotPoint};
 use raft::storage::{Attachment, Disk, SnapshotOptions, StagedSnapshots, restore_staged_member};
 
 use super::new_cluster::offline_log_options;
-use crate::config::FullConfig;
+use crate::config::Config;
 use crate::machine::checkpoint;
 use crate::server::error::ServeError;
 use crate::store::{Conversion, ConversionError, HistoryImport, References, Revision, Store};
@@ -276,7 +276,7 @@ impl Staging {
         &self,
         name: &str,
         directory: &Path,
-        config: &FullConfig,
+        config: &Config,
         member: (&InitialCluster, Member),
     ) -> Result<(), ServeError> {
         let failed = |source| ServeError::Data { path: directory.to_path_buf(), source };

@@ -8,7 +8,7 @@ use raft::storage::{DataDirReport, QuorumLossError, StoppedState};
 use wal::{Disk, ReadOnlyDisk, RealDisk};
 
 use super::new_cluster::offline_log_options;
-use crate::config::FullConfig;
+use crate::config::Config;
 use crate::machine::replay::Replay;
 use crate::server::error::ServeError;
 use crate::server::etcd_cluster_id;
@@ -36,7 +36,7 @@ impl StoppedMember {
     ///
     /// # Errors
     /// The directory is in use or has no state. [`QuorumLossError::Nothing`] lists its damage.
-    pub fn read(data: &Path, config: &FullConfig, scratch: &Path) -> Result<Self, ServeError> {
+    pub fn read(data: &Path, config: &Config, scratch: &Path) -> Result<Self, ServeError> {
         let failed = |path: &Path, source| ServeError::Data { path: path.to_owned(), source };
         let state = Layout::Flat.locate(data)?;
         refuse_interrupted_move(&state).map_err(|error| failed(data, error))?;

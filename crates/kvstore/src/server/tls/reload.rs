@@ -17,7 +17,7 @@ use super::credentials::Purpose;
 use super::paths::Files;
 use super::{Credentials, Rejections, ServerTls};
 use crate::clock::{unix_now, utc_time};
-use crate::config::{FullConfig, host_of};
+use crate::config::{Config, host_of};
 use crate::server::events;
 use crate::server::state::{Server, SharedServer};
 use crate::tls::{
@@ -207,7 +207,7 @@ fn is_renewal(new: Option<&Identity>, old: Option<&Identity>) -> bool {
 /// may speak for a server, so an operator can admit a moved server without restarting the others.
 async fn read_addresses(server: &SharedServer, tls: &ServerTls) {
     let Some(path) = server.borrow().settings.config.file().map(Path::to_owned) else { return };
-    let read = |path: &Path| path.is_file().then(|| FullConfig::load(path).ok()).flatten();
+    let read = |path: &Path| path.is_file().then(|| Config::load(path).ok()).flatten();
     // A file that is being written may be invalid for a moment.
     if let Ok(Some(config)) = tls.lanes.reloads.spawn(move || read(&path)).await {
         let Server { authorizer, local, .. } = &mut *server.borrow_mut();

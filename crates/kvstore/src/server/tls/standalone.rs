@@ -12,7 +12,7 @@ use rustls::{ClientConfig, ServerConfig, SignatureScheme};
 use super::credentials::{Dialer, Purpose};
 use super::paths::ProfilePaths;
 use super::state::ServerTls;
-use crate::config::FullConfig;
+use crate::config::Config;
 use crate::server::error::ServeError;
 use crate::server::net::source_address::source_address;
 
@@ -43,7 +43,7 @@ impl StandaloneTls {
     ///
     /// # Errors
     /// The server would not start with these files.
-    pub fn load(config: &FullConfig, id: &str, data: &Path) -> Result<StandaloneTls, ServeError> {
+    pub fn load(config: &Config, id: &str, data: &Path) -> Result<StandaloneTls, ServeError> {
         let server = config.server(id)?;
         let source = source_address(&config.node, &server.address);
         let Some(tls) = &config.tls else { return Ok(StandaloneTls { tls: None, source }) };

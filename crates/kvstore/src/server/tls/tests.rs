@@ -47,7 +47,7 @@ fn fixture(ca: &Authority, own: &Issued) -> Fixture {
     fs::write(directory.path().join("ca.crt"), ca.pem()).unwrap();
     fs::write(directory.path().join("crl.pem"), ca.revoke(&[])).unwrap();
     let config = Config::parse(&directory.path().join("kv.toml"), CONFIG).unwrap();
-    Fixture { tls: ServerTls::load(config.tls().unwrap(), "s1").unwrap(), directory }
+    Fixture { tls: ServerTls::load(config.tls.as_ref().unwrap(), "s1").unwrap(), directory }
 }
 
 fn server_of(ca: &Authority) -> Fixture {
@@ -106,7 +106,7 @@ async fn a_crl_of_another_issuer_revokes_only_with_crl_any_issuer() {
     for any_issuer in [false, true] {
         let text = format!("{CONFIG}\ncrl_any_issuer = {any_issuer}");
         let config = Config::parse(&directory.join("kv.toml"), &text).unwrap();
-        server.tls = ServerTls::load(config.tls().unwrap(), "s1").unwrap();
+        server.tls = ServerTls::load(config.tls.as_ref().unwrap(), "s1").unwrap();
         assert_eq!(connect(&server, &ca, Some(&listed)).await.2.is_err(), any_issuer);
         assert!(connect(&server, &ca, Some(&ca.issue("ana", Profile::Client))).await.2.is_ok());
     }
@@ -277,7 +277,7 @@ async fn an_expired_ca_does_not_block_the_removal_of_another() {
     fs::write(directory.join("clients.crt"), removed.pem() + &kept).unwrap();
     let text = CONFIG.replace("client_ca = 'ca.crt'", "client_ca = 'clients.crt'");
     let config = Config::parse(&directory.join("kv.toml"), &text).unwrap();
-    server.tls = ServerTls::load(config.tls().unwrap(), "s1").unwrap();
+    server.tls = ServerTls::load(config.tls.as_ref().unwrap(), "s1").unwrap();
     let client = removed.issue("eve", Profile::Client);
     assert!(connect(&server, &ca, Some(&client)).await.2.is_ok());
     fs::write(directory.join("clients.crt"), kept).unwrap();
@@ -364,7 +364,7 @@ fn server_with(config: &str, files: &[(&str, &str)]) -> Fixture {
     let directory = TempDir::new().unwrap();
     files.iter().for_each(|(name, text)| fs::write(directory.path().join(name), text).unwrap());
     let config = Config::parse(&directory.path().join("kv.toml"), config).unwrap();
-    Fixture { tls: ServerTls::load(config.tls().unwrap(), "s1").unwrap(), directory }
+    Fixture { tls: ServerTls::load(config.tls.as_ref().unwrap(), "s1").unwrap(), directory }
 }
 
 #[tokio::test]

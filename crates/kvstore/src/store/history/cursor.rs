@@ -47,7 +47,7 @@ enum Item<V> {
 
 /// A page whose values have not been read.
 #[derive(Debug)]
-pub(crate) struct SelectedPage<'a> {
+pub struct SelectedPage<'a> {
     history: &'a History,
     items: Vec<Item<&'a Record>>,
     /// Where the next page begins.
@@ -58,7 +58,7 @@ pub(crate) struct SelectedPage<'a> {
 
 /// A page with its values.
 #[derive(Debug)]
-pub(crate) struct LoadedPage<'a> {
+pub struct LoadedPage<'a> {
     history: &'a History,
     items: Vec<Item<EntryRef<'a>>>,
     /// Where the next page begins.
@@ -143,7 +143,7 @@ impl<'a> SelectedPage<'a> {
     }
 
     /// Prepares to load the stored values of the page, unless `loaded` has them all.
-    pub(crate) fn wanted(&self, loaded: &LoadedValues) -> Option<Unloaded<LoadedValues>> {
+    pub fn wanted(&self, loaded: &LoadedValues) -> Option<Unloaded<LoadedValues>> {
         let records = || self.items.iter().map(|(Item::Previous(it) | Item::Change(it))| *it);
         let is_lacking = |record: &Record| record.is_stored() && loaded.entry(record).is_none();
         records().any(is_lacking).then(|| Unloaded::by_record(records()))
@@ -151,7 +151,7 @@ impl<'a> SelectedPage<'a> {
 
     /// Joins the page with its current and previous values. Returns `None` if some are
     /// [wanted](Self::wanted).
-    pub(crate) fn join(self, loaded: &'a LoadedValues) -> Option<LoadedPage<'a>> {
+    pub fn join(self, loaded: &'a LoadedValues) -> Option<LoadedPage<'a>> {
         let items = self.items.iter().map(|item| match item {
             Item::Previous(record) => loaded.entry(record).map(Item::Previous),
             Item::Change(record) => loaded.entry(record).map(Item::Change),
@@ -197,7 +197,7 @@ impl<'a> LoadedPage<'a> {
     }
 
     /// Copies the page for a long poll.
-    pub(crate) fn to_watch_page(&self) -> WatchPage {
+    pub fn to_watch_page(&self) -> WatchPage {
         let items = self.items.iter().map(|item| match *item {
             Item::Previous(entry) => WatchItem::Previous(entry.into()),
             Item::Change(entry) => WatchItem::Change(entry.into(), self.minute_of(entry)),

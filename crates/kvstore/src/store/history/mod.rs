@@ -17,8 +17,7 @@ mod replaced;
 mod version_log;
 mod watch;
 
-pub use self::cursor::EventRef;
-pub(crate) use self::cursor::{LoadedPage, SelectedPage};
+pub use self::cursor::{EventRef, LoadedPage, SelectedPage};
 pub(super) use self::log::KEY_OVERHEAD_BYTES;
 #[cfg(feature = "server")]
 pub(crate) use self::version_log::VersionLog;

@@ -2,9 +2,8 @@
 
 use super::cursor::{Paging, SelectedPage};
 use crate::store::action::Rejection;
-use crate::store::value::{LoadedValues, Unloaded, in_memory};
 use crate::store::view::View;
-use crate::store::watch::{WatchFilter, WatchPage};
+use crate::store::watch::WatchFilter;
 use crate::store::{HistoryPosition, PageBudget, Revision};
 use std::collections::BTreeSet;
 
@@ -72,25 +71,12 @@ impl<'a> WatchReader<'a> {
         self.recent_keys.as_ref()
     }
 
-    /// The page that begins at a position. Beyond the end it is empty, and the watcher stays where
-    /// it is: it may come from a server that is further.
+    /// Selects the page that begins at a position, without its values. Beyond the end it is empty,
+    /// and the watcher stays where it is: it may come from a server that is further ahead.
     ///
     /// # Errors
     /// The position is compacted.
-    pub fn page(
-        &self,
-        filter: &WatchFilter,
-        from: HistoryPosition,
-        budget: PageBudget,
-    ) -> Result<WatchPage, Rejection> {
-        let (page, none) = (self.select(filter, from, budget)?, LoadedValues::default());
-        let (next, loaded) = (page.next, page.wanted(&none).map_or(none, Unloaded::wait));
-        let items = page.join(&loaded).map(|page| page.to_watch_page().items);
-        Ok(WatchPage { next, items: in_memory(items.ok_or(())) })
-    }
-
-    /// Selects the versions of that page, without their values.
-    pub(crate) fn select(
+    pub fn select(
         &self,
         filter: &WatchFilter,
         from: HistoryPosition,

@@ -92,7 +92,7 @@ use super::history::History;
 use super::record::{LoadedRecord, Record};
 use super::reply::{EntryRef, KeyState, Revision};
 use super::session::SessionRecord;
-use super::value::{LoadError, in_memory};
+use super::value::LoadError;
 use super::{Applied, FeatureLevel, LeaseId, PREFETCHED_MAX, SessionLimits, Store, StoreLimits};
 use crate::store::codec::{self, DecodeError};
 use crate::store::command::SessionId;
@@ -197,16 +197,8 @@ pub enum RestoreError {
 }
 
 impl Store {
-    /// Hands over every record, in order, each in one piece.
-    pub fn records<E>(&self, mut sink: impl FnMut(&[u8]) -> Result<(), E>) -> Result<(), E> {
-        match self.load_records(None, |record| sink(record).map_err(Some), |_| None) {
-            Err(Some(error)) => return Err(error),
-            other => in_memory(other),
-        }
-        Ok(())
-    }
-
-    /// Like [`records`](Self::records), and waits for stored values, except those in `files`.
+    /// Passes every record to `sink`, in order and each in one piece. It waits for stored values,
+    /// except those in `files`.
     pub(crate) fn load_records<E>(
         &self,
         files: Option<References<'_>>,

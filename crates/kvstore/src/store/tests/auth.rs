@@ -6,6 +6,7 @@ use bytes::Bytes;
 use proptest::prelude::*;
 use raft::StateMachine;
 
+use crate::inline::InlineStore;
 use crate::store::auth::AuthError::*;
 use crate::store::auth::{
     AuthChange, Caller, Envelope, Need, PasswordHash, Permission, PermissionKind, Privilege,

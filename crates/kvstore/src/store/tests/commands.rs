@@ -1,6 +1,7 @@
 //! The encoding of commands and replies, byte by byte, and what is checked at the door.
 
 use super::*;
+use crate::inline::InlineStore;
 use crate::store::command::{CommandLimits, Invalid, describe, validate};
 use proptest::prelude::*;
 

@@ -1,9 +1,9 @@
 //! The feature level, the history and transactions: the cases that random operations rarely reach.
 
 use super::*;
+use crate::inline::InlineView;
 use crate::store::command::{CommandLimits, Invalid, validate};
 use crate::store::txn::*;
-use crate::wire::response::{ChunkEnd, encode_scan_steps};
 use raft::StateMachine;
 
 impl Log {
@@ -268,10 +268,8 @@ fn a_long_history_is_read_in_portions_and_freed_by_writes() {
         |log: &mut Log, count| (0..count).for_each(|at| _ = log.set(&format!("{}", at % 600), ""));
     write(&mut log, 18_000);
     let view = log.store.view().at(Revision(601)).unwrap();
-    let (steps, mut out) = (view.scan(&KeyRange::all(), Order::Ascending), Default::default());
-    let chunk =
-        encode_scan_steps(&mut out, 1, view.revision(), steps, None, FeatureLevel::BASE).unwrap();
-    assert!(chunk.end == ChunkEnd::Continues && chunk.entries < 600, "{chunk:?}");
+    let passed = view.scan_records(&KeyRange::all(), Order::Ascending).map(|it| it.later_versions);
+    assert_eq!(passed.sum::<u64>(), 18_000 - 600, "a server measures its portions by this");
     log.compact(18_001);
     let unfreed = log.store.history_size().unwrap().unfreed;
     assert!(unfreed > 1024);

@@ -1,6 +1,7 @@
 //! Keys, values, revisions, conditions and views.
 
 use super::*;
+use crate::inline::{InlineStore, InlineView};
 
 fn state(create: u64, modified: u64, version: u64) -> KeyState {
     KeyState { create_revision: Revision(create), mod_revision: Revision(modified), version }

@@ -1,6 +1,7 @@
 //! Watching and freeing a history with many or large changes.
 
 use super::*;
+use crate::inline::InlineWatch;
 use crate::store::watch::{WatchBuffer, WatchFilter};
 
 fn with_history() -> Log {

@@ -3,6 +3,7 @@
 use super::history::{put, tag, txn};
 use super::*;
 use crate::api::holder::LeaseValidity;
+use crate::inline::{InlineStore, InlineView};
 use crate::leader::lease_timers::{LeaseTimers, Renewal};
 use crate::store::txn::*;
 use std::time::Duration;

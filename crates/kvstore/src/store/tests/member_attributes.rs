@@ -2,6 +2,7 @@
 
 use raft::StateMachine;
 
+use crate::inline::InlineStore;
 use crate::store::command::{self, CommandLimits, Invalid};
 use crate::store::{
     Action, Applied, CLIENT_URL_BYTES_MAX, CLIENT_URLS_MAX, Extension, FeatureLevel,

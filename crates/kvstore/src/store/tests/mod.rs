@@ -16,6 +16,7 @@ mod values;
 
 use super::command::Command;
 use super::*;
+use crate::inline::InlineStore;
 use bytes::Bytes;
 
 /// A store and the index of the next entry for it.

@@ -1,5 +1,6 @@
 //! Range queries and counts, compared with filtering and sorting a full scan.
 
+use crate::inline::InlineView;
 use std::cmp::Reverse;
 
 use proptest::prelude::*;

@@ -1,6 +1,7 @@
 //! What a client may rely on when it sends a write again.
 
 use super::*;
+use crate::inline::InlineStore;
 
 const LIMITS: SessionLimits =
     SessionLimits { session_window_max: 4, sessions_max: 3, session_bytes_max: 1 << 20 };

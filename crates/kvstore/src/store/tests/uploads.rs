@@ -7,6 +7,7 @@ use super::super::txn::{COMPARED_KEYS_MAX, Relation, TXN_LIST_MAX};
 use super::super::upload::{PART_BYTES, TxnPayload, UPLOADS_MAX, UploadId};
 use super::super::watch::{WatchFilter, WatchItem};
 use super::{Log, *};
+use crate::inline::{InlineView, InlineWatch};
 use crate::store::SetLease;
 
 fn at_level_4() -> Log {

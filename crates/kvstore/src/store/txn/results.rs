@@ -25,18 +25,7 @@ impl View {
     ///
     /// # Errors
     /// The state before the transaction is compacted, or this store has not applied it.
-    pub fn txn_results(
-        &self,
-        txn: &Transaction,
-        outcome: TxnOutcome,
-        position: ResultsPosition,
-        budget: PageBudget,
-    ) -> Result<ResultsPage, Rejection> {
-        self.select_txn_results(txn, outcome, position, budget).map(Unloaded::wait)
-    }
-
-    /// Like [`txn_results`](Self::txn_results), without loading values.
-    pub(crate) fn select_txn_results(
+    pub fn select_txn_results(
         &self,
         txn: &Transaction,
         outcome: TxnOutcome,

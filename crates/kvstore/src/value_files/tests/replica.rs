@@ -18,6 +18,7 @@ use raft::storage::{DataDir, LogIo, LogOptions, Preallocation, SnapshotOptions};
 use wal::sim_disk::{Fault, OperationKind, SimDisk};
 
 use super::random;
+use crate::inline::InlineStore;
 use crate::machine::observed::Machine;
 use crate::store::command::Command;
 use crate::store::{Action, Condition, FeatureLevel, Operation, Store, StoreLimits};

@@ -9,8 +9,8 @@ pub use error::{ErrorCode, ErrorReply, LeaderHint, RequestOutcome, ServerState};
 #[cfg(feature = "server")]
 pub(crate) use read::encode_scan_entries;
 pub use read::{
-    ChunkEnd, ChunkProgress, Entry, Found, KeysChunk, SCAN_CHUNK_BYTES_MAX, ScanChunk, ScanContent,
-    Value, encode_scan_chunk, encode_scan_count, encode_scan_steps, encode_value,
+    ChunkEnd, Entry, Found, KeysChunk, SCAN_CHUNK_BYTES_MAX, ScanChunk, ScanContent, Value,
+    encode_scan_count, encode_value,
 };
 pub use report::{
     EntryKind, Feed, LogEntries, LogEntry, Member, MemberKind, Receiving, ServerRole,

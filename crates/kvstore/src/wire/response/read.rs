@@ -2,17 +2,13 @@
 //! forms that clients decode.
 
 use crate::store::codec::{self, DecodeError, Raw};
-use crate::store::{EntryRef, FeatureLevel, KeyState, KeyVersion, PageBudget, Revision, ScanStep};
+use crate::store::{EntryRef, FeatureLevel, KeyState, KeyVersion, Revision};
 use crate::wire::frame::{self, FrameError, Kind, Message, RESPONSE_FRAME_BYTES_MAX};
 use bytes::{Bytes, BytesMut};
 use serde::{Deserialize, Serialize};
 
 /// A chunk of a scan is closed before it would grow beyond this, unless a single entry does.
 pub const SCAN_CHUNK_BYTES_MAX: usize = 256 * 1024;
-/// What an entry of a chunk takes at most beside its key and value: three numbers, two lengths, a
-/// lease.
-const ENTRY_OVERHEAD_BYTES_MAX: usize = 3 * 10 + 2 * 5 + 11;
-
 /// The answer to a get.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Value {
@@ -148,84 +144,6 @@ struct EntryBody<'a> {
     key: Raw<'a>,
     #[serde(borrow)]
     value: Raw<'a>,
-}
-
-/// What [`encode_scan_chunk`] put into a chunk.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct ChunkProgress<'a> {
-    /// How the chunk ends.
-    pub end: ChunkEnd,
-    /// How many entries it holds.
-    pub entries: u64,
-    /// The last key that it covers, behind which the next chunk begins.
-    pub last_key: Option<&'a [u8]>,
-}
-
-/// Appends the next chunk of a scan: entries until the chunk is full, `limit` entries are written,
-/// or there are no more. The server goes on behind `last_key`, with what is left of the limit,
-/// once the client has taken this chunk off its hands.
-pub fn encode_scan_chunk<'e>(
-    out: &mut BytesMut,
-    request_id: u64,
-    revision: Revision,
-    entries: impl Iterator<Item = EntryRef<'e>>,
-    limit: Option<u64>,
-) -> Result<ChunkProgress<'e>, FrameError> {
-    let steps = entries.map(|it| ScanStep { key: it.key, entry: Some(it), later_versions: 0 });
-    encode_scan_steps(out, request_id, revision, steps, limit, FeatureLevel::BASE)
-}
-
-/// The same for a scan that also passes keys and versions of other revisions. After many of
-/// those the chunk ends, even if it is empty, so that other requests do not wait. A client
-/// whose level has leases gets a [`KeysChunk`].
-pub fn encode_scan_steps<'e>(
-    out: &mut BytesMut,
-    request_id: u64,
-    revision: Revision,
-    steps: impl Iterator<Item = ScanStep<'e>>,
-    limit: Option<u64>,
-    client_level: FeatureLevel,
-) -> Result<ChunkProgress<'e>, FrameError> {
-    let with_leases = client_level >= FeatureLevel::LEASES;
-    let kind = if with_leases { Kind::KEYS_CHUNK } else { Kind::SCAN_CHUNK };
-    let mut skips_left = PageBudget::default().steps;
-    let mut progress = ChunkProgress { end: ChunkEnd::Complete, entries: 0, last_key: None };
-    let limit = limit.unwrap_or(u64::MAX);
-    frame::encode_with(out, kind, request_id, RESPONSE_FRAME_BYTES_MAX, |out| {
-        let start = out.len();
-        codec::append(out, &ChunkHead { end: ChunkEnd::Complete, revision, count: None });
-        for ScanStep { key, entry, later_versions } in steps {
-            if skips_left == 0 {
-                progress.end = ChunkEnd::Continues;
-                break;
-            }
-            skips_left = skips_left.saturating_sub(later_versions + u64::from(entry.is_none()));
-            let Some(EntryRef { value, state, lease, .. }) = entry else {
-                progress.last_key = Some(key);
-                continue;
-            };
-            let entry_bytes = key.len() + value.len() + ENTRY_OVERHEAD_BYTES_MAX;
-            let chunk_bytes = frame::HEADER_BYTES + out.len() - start;
-            if progress.entries == limit {
-                progress.end = ChunkEnd::LimitReached;
-                break;
-            }
-            if progress.entries > 0 && chunk_bytes + entry_bytes > SCAN_CHUNK_BYTES_MAX {
-                progress.end = ChunkEnd::Continues;
-                break;
-            }
-            codec::append(out, &EntryBody { state, key: Raw(key), value: Raw(value) });
-            if with_leases {
-                codec::append(out, &lease);
-            }
-            progress.entries += 1;
-            progress.last_key = Some(key);
-        }
-        if let Some(end) = out.get_mut(start) {
-            *end = progress.end as u8;
-        }
-    })?;
-    Ok(progress)
 }
 
 /// Appends a [`KeysChunk`] whose entries the caller has selected.

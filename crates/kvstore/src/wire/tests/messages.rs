@@ -335,56 +335,6 @@ fn a_reason_from_the_future_is_kept() {
 }
 
 #[test]
-fn a_scan_is_cut_into_chunks_that_fit() {
-    let keys: Vec<Vec<u8>> = (0..1000u32).map(|number| number.to_be_bytes().to_vec()).collect();
-    let value = vec![7u8; 1000];
-    let revision = Revision(5);
-    let state = KeyState { create_revision: revision, mod_revision: revision, version: 1 };
-    let entries =
-        || keys.iter().map(|key| crate::store::EntryRef { key, value: &value, state, lease: None });
-
-    let mut received = Vec::new();
-    let mut chunks = 0;
-    loop {
-        let mut out = BytesMut::new();
-        let rest = entries().skip(received.len());
-        let progress = encode_scan_chunk(&mut out, 3, revision, rest, None).unwrap();
-        assert!(out.len() <= SCAN_CHUNK_BYTES_MAX);
-        let frame = frame::decode(&mut out, FRAME_BYTES_MAX).unwrap().unwrap();
-        let Ok(Response::ScanChunk(chunk)) = Response::decode(&frame) else { panic!("no chunk") };
-        let ScanContent::Entries { end, entries } = chunk.content else { panic!("no entries") };
-        assert_eq!((end, entries.len() as u64), (progress.end, progress.entries));
-        assert_eq!(entries.last().map(|entry| &entry.key[..]), progress.last_key);
-        received.extend(entries);
-        chunks += 1;
-        if progress.end != ChunkEnd::Continues {
-            break;
-        }
-    }
-    assert_eq!(chunks, 4);
-    assert!(received.iter().map(|entry| &entry.key[..]).eq(keys.iter().map(|key| &key[..])));
-
-    let mut out = BytesMut::new();
-    let end = |limit, out: &mut BytesMut| {
-        encode_scan_chunk(out, 3, revision, entries().take(3), Some(limit)).unwrap().end
-    };
-    assert_eq!(end(2, &mut out), ChunkEnd::LimitReached);
-    assert_eq!(end(3, &mut out), ChunkEnd::Complete, "the limit was just enough");
-}
-
-#[test]
-fn an_entry_larger_than_a_chunk_has_one_to_itself() {
-    let value = vec![7u8; 1 << 20];
-    let revision = Revision(5);
-    let state = KeyState { create_revision: revision, mod_revision: revision, version: 1 };
-    let entry = |key| crate::store::EntryRef { key, value: &value, state, lease: None };
-    let entries = [entry(&b"a"[..]), entry(b"b")];
-    let mut out = BytesMut::new();
-    let progress = encode_scan_chunk(&mut out, 3, revision, entries.into_iter(), None).unwrap();
-    assert_eq!((progress.end, progress.entries), (ChunkEnd::Continues, 1));
-}
-
-#[test]
 fn a_follower_says_sorry() {
     let server = ServerState { role: ServerRole::Follower, term: 6 };
     let leader = LeaderHint { id: "s1".to_owned(), address: "127.0.0.1:10000".to_owned(), term: 6 };

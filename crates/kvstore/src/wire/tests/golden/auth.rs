@@ -5,6 +5,7 @@ use proptest::prelude::*;
 use raft::StateMachine;
 
 use super::{Golden, every};
+use crate::inline::InlineStore;
 use crate::store::auth::PermissionKind::{Read, ReadWrite, Write};
 use crate::store::auth::{
     AuthChange, AuthError, AuthLimit, Caller, Envelope, PasswordHash, Permission, PermissionKind,

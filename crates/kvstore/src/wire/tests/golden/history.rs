@@ -1,6 +1,7 @@
 //! What protocol version 4 and feature levels 1 to 3 add.
 
 use super::{Golden, Message, encoded, every, units};
+use crate::inline::InlineStore;
 use crate::store::auth::AuthChange;
 use crate::store::codec;
 use crate::store::txn::*;

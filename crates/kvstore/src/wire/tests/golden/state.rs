@@ -2,6 +2,7 @@
 
 use super::peers::joint;
 use super::{Golden, every, units};
+use crate::inline::InlineStore;
 use crate::store::command::Command;
 use crate::store::{
     Condition, Operation, Outcome, Refusal, SessionId, SessionLimits, SessionTag, Store,
