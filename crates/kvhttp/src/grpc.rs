@@ -20,7 +20,7 @@ use crate::etcd::errors;
 use crate::metrics::CallCounts;
 use crate::rpc::{
     Chunks, Credentials, Encoded, Encoding, Gzip, Metadata, Output, RequestSource, Reservation,
-    ResponseAborted, Routes, STREAM_MESSAGE_BYTES_MAX, Worker, dispatch, message_too_large,
+    ResponseAborted, Route, Routes, STREAM_MESSAGE_BYTES_MAX, Worker, dispatch, message_too_large,
 };
 use crate::transport::{RequestBody, Responder, Sender};
 
@@ -66,7 +66,8 @@ pub(crate) async fn serve(
         let is_login = head.uri.path() == "/etcdserverpb.Auth/Authenticate";
         drop(head);
         let gzip = is_gzip.then(|| worker.gzip.clone());
-        match dispatch(worker, route, (metadata, caller), Messages::new(worker, body, gzip)).await {
+        let messages = Messages::new(worker, route, body, gzip);
+        match dispatch(worker, route, (metadata, caller), messages).await {
             Err(status) if is_login => Err(errors::resumable_login(status, metadata)),
             result => result,
         }
@@ -210,10 +211,11 @@ struct Messages {
     bytes_max: usize,
     /// Present if the call has announced gzip. Each message says whether it is compressed.
     gzip: Option<Gzip>,
+    may_share_buffer: bool,
 }
 
 impl Messages {
-    fn new(worker: &Worker, body: RequestBody, gzip: Option<Gzip>) -> Messages {
+    fn new(worker: &Worker, route: &Route, body: RequestBody, gzip: Option<Gzip>) -> Messages {
         let reservation = worker.shared.requests.empty();
         Messages {
             body,
@@ -221,11 +223,12 @@ impl Messages {
             reservation,
             bytes_max: worker.message_bytes_max,
             gzip,
+            may_share_buffer: route.drops_request,
         }
     }
 
-    /// Reads a message whose first bytes are due. It is copied, because a handler may keep a part
-    /// of it, which must not keep a read buffer in memory.
+    /// Reads a message whose first bytes are due. It is copied if its handler may keep a part of
+    /// it, which must not keep a read buffer in memory.
     async fn read(&mut self) -> Result<Bytes, Status> {
         let mut prefix = [0; PREFIX_BYTES];
         for byte in &mut prefix {
@@ -242,6 +245,26 @@ impl Messages {
         if flags > u8::from(self.gzip.is_some()) {
             return Err(invalid_flags(flags));
         }
+        let message = match self.may_share_buffer && self.unread.len() >= length {
+            true => self.unread.split_to(length),
+            false => self.copy_message(length).await?,
+        };
+        self.body.end_message();
+        if self.unread.is_empty() {
+            self.unread = Bytes::new();
+        }
+        self.reservation.resize(self.unread.len())?;
+        match &self.gzip {
+            Some(gzip) if flags == 1 => {
+                let memory = self.reservation.budget().empty();
+                // The box keeps the futures of uncompressed calls small.
+                Box::pin(gzip.decompress(message, self.bytes_max, memory)).await
+            }
+            _ => Ok(message),
+        }
+    }
+
+    async fn copy_message(&mut self, length: usize) -> Result<Bytes, Status> {
         let mut message = Vec::new();
         while message.len() < length {
             self.fill().await?;
@@ -257,19 +280,7 @@ impl Messages {
             message.extend_from_slice(self.unread.get(..taken).unwrap_or_default());
             self.unread.advance(taken);
         }
-        self.body.end_message();
-        if self.unread.is_empty() {
-            self.unread = Bytes::new();
-        }
-        self.reservation.resize(self.unread.len())?;
-        match &self.gzip {
-            Some(gzip) if flags == 1 => {
-                let memory = self.reservation.budget().empty();
-                // The box keeps the futures of uncompressed calls small.
-                Box::pin(gzip.decompress(message.into(), self.bytes_max, memory)).await
-            }
-            _ => Ok(message.into()),
-        }
+        Ok(message.into())
     }
 
     /// Makes `unread` non-empty.

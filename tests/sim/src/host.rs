@@ -12,7 +12,7 @@ use kvstore::peer_identity::KnownPeers;
 use kvstore::service::{
     AdmissionLimits, ErrorKind, ForwardMessage, Host, Inspection, Machine, Operation, Report,
     Request, Requester, Response, Routing, SendError, Service, ServiceError, ServiceOptions,
-    ValueCheck,
+    ValueCheck, completed_number,
 };
 use kvstore::store::command::CommandLimits;
 use kvstore::store::compression::Compression;
@@ -20,7 +20,7 @@ use kvstore::store::{Leases, WriteResult};
 use kvstore::wire::admin::MemberChange;
 use kvstore::wire::response::LeaderHint;
 use raft::driver::{Driver, Input};
-use raft::node::{Change, Event, Index, Member, NodeId, ReadId};
+use raft::node::{Change, Event, Index, Member, NodeId};
 use raft::replica::{Completion, Replica, Token};
 
 use crate::check::Broken;
@@ -212,6 +212,9 @@ impl World {
         };
         call(service, &mut host, it.clock.read(moment));
         let SimHost { sent, requires_turn, .. } = host;
+        service
+            .check_invariants()
+            .map_err(|what| Broken::new("requests keep their stages", what))?;
         let responses: Vec<_> = service.take_responses().collect();
         if driver.replica().node().configuration_index() != configuration_index {
             self.note_configuration(server);
@@ -266,7 +269,7 @@ impl World {
             if process.maintenance.on_completion(&completion, now) {
                 continue;
             }
-            let name = name_of(&completion);
+            let name = completed_number(&completion);
             if process.service.holds(name) && completed.insert(name) {
                 for_service.push(completion);
                 continue;
@@ -317,20 +320,6 @@ impl World {
             Waiter::MemberChange(request) => self.respond_to_member_change(request, &result),
         }
     }
-}
-
-/// The number of the token or read id.
-fn name_of(completion: &Completion<WriteResult>) -> u64 {
-    let (Completion::Applied(Token(name), ..)
-    | Completion::Refused(Token(name), _)
-    | Completion::Unknown(Token(name))
-    | Completion::Changed(Token(name), _)
-    | Completion::Transferred(Token(name), _)
-    | Completion::TransferRefused(Token(name), _)
-    | Completion::ReadReady(ReadId(name))
-    | Completion::ReadLost(ReadId(name), _)
-    | Completion::ReadRefused(ReadId(name), _)) = completion;
-    *name
 }
 
 /// The server to which an error redirects a client of `server`.

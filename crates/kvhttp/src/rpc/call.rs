@@ -135,13 +135,13 @@ impl Call {
         self.handle().write(self.caller(), command, self.timeout).await.map_err(errors::service)
     }
 
-    /// Applies a put or a delete.
-    pub(crate) async fn write_key(
+    /// Applies a put or a delete. The future does not borrow the key and the value.
+    pub(crate) fn write_key(
         &self,
         operation: store::Operation<'_>,
-    ) -> Result<Response, Status> {
+    ) -> impl Future<Output = Result<Response, Status>> + use<'_> {
         let proposal = Proposal::of_operation(operation, self.handle().limits());
-        self.request(Operation::Propose(proposal.map_err(errors::service)?)).await
+        async { self.request(Operation::Propose(proposal.map_err(errors::service)?)).await }
     }
 
     /// Applies a transaction whose response also reveals the keys in `reads`.

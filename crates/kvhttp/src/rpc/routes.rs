@@ -48,6 +48,9 @@ pub(crate) struct Route {
     pub(crate) handler: Handler,
     /// Whether calls fail below the feature level of etcd's API. Status and health checks do not.
     pub(crate) needs_level: bool,
+    /// Whether the handler drops its request before it waits. The request can then be a part of the
+    /// connection's read buffer, which any other handler would keep in memory.
+    pub(crate) drops_request: bool,
     pub(crate) counts: Arc<CallCounts>,
 }
 
@@ -151,7 +154,8 @@ impl Routes {
             Handler::Bidirectional(_) => "bidi_stream",
         };
         let counts = Arc::new(CallCounts::new(method, grpc_type));
-        let route = Rc::new(Route { request, handler, needs_level, counts });
+        let drops_request = method.ends_with("KV/Put");
+        let route = Rc::new(Route { request, handler, needs_level, drops_request, counts });
         self.gateway.extend(gateway.iter().map(|path| (*path, Rc::clone(&route))));
         self.grpc.insert(method, route);
     }

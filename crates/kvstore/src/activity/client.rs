@@ -150,7 +150,13 @@ impl InFlight {
         operation: &Operation,
         now: Duration,
     ) -> Self {
-        let what = What::Operation(operation.clone());
+        let what = match operation {
+            // With a clone of the command, the service would have to copy its value.
+            Operation::Propose(proposal) if proposal.has_headroom() => {
+                What::Subject(Some(Box::new(Subject::of(operation))))
+            }
+            _ => What::Operation(operation.clone()),
+        };
         InFlight::begin(client, caller, what, (timestamp(now), operation.command_bytes()))
     }
 

@@ -87,7 +87,7 @@ impl EventLoop {
         {
             let server = &mut *self.server.borrow_mut();
             server.is_stopping = true;
-            self.service.begin_stop(server, server.local.started.elapsed());
+            self.service.begin_stop(server);
         }
         let workers = Rc::clone(&self.workers);
         let mut drained = std::pin::pin!(workers.drain());

@@ -11,7 +11,8 @@ use raft::node::{Member, RoleName};
 use super::error::{ErrorKind, ServiceError};
 use super::forward::message::ForwardMessage;
 use super::host::{Host, current_leader};
-use super::request::{Operation, Proposal};
+use super::proposal::Proposal;
+use super::request::Operation;
 use crate::leader::quota::StorageUsage;
 use crate::store::{Alarm, AlarmKind, Class, FeatureLevel, Mutation, Store};
 
@@ -79,7 +80,7 @@ fn refuses_writes(host: &impl Host) -> bool {
 
 /// Fails if `operation` is a write that a raised alarm forbids.
 #[inline]
-pub(super) fn admit(host: &impl Host, operation: &Operation) -> Result<(), ServiceError> {
+pub(super) fn check(host: &impl Host, operation: &Operation) -> Result<(), ServiceError> {
     if let Operation::Propose(proposal) = operation
         && let Some(store) = host.store()
         && let Some(alarm) = store.alarms().most_severe()

@@ -9,12 +9,14 @@ use raft::node::Node;
 
 use super::error::{ErrorKind, ServiceError};
 use super::host::Host;
+use super::proposal::Proposal;
 use super::refusal;
-use super::request::{Admin, Inspection, Operation, Proposal, Request, Scope};
+use super::request::{Admin, Inspection, Operation, Request, Scope};
 use super::response::Report;
+use super::stage::{Hold, Stage};
 use crate::leader::maintenance::has_applied_own_term;
 use crate::store::auth::{Caller, Envelope, Need};
-use crate::store::command::{CommandLimits, assemble};
+use crate::store::command::CommandLimits;
 use crate::store::{FeatureLevel, Keys};
 use crate::wire::lease::LeaseSubject;
 use crate::wire::request::Consistency;
@@ -121,13 +123,17 @@ pub(super) fn is_current(node: &Node) -> bool {
     has_applied_own_term(node) && node.applied() >= node.commit()
 }
 
-/// Whether a write must be confirmed like a linearizable read, and then checked, before it starts.
+/// Has a write confirmed like a linearizable read if this server's state may be too old to decide
+/// on it. The write is then authorized in `serve.rs`.
 #[inline]
-pub(super) fn needs_confirmation(host: &impl Host, request: &Request) -> bool {
+pub(super) fn check_confirmed(host: &impl Host, request: &Request) -> Result<(), Hold> {
     let is_command = matches!(request.operation, Operation::Propose(_));
     let may_start =
         || request.operation.numbered_change().is_none() && host.node().is_some_and(is_current);
-    check(host, request).is_err() || !is_command && !may_start()
+    match check(host, request).is_ok() && (is_command || may_start()) {
+        true => Ok(()),
+        false => Err(Hold::Wait(Stage::Confirming)),
+    }
 }
 
 /// Whether a session has the result of an earlier attempt of this request.
@@ -149,19 +155,16 @@ pub(super) fn may_renew_early(host: &impl Host, request: &Request) -> bool {
 pub(super) fn entry_for(
     host: &impl Host,
     caller: &Caller,
-    proposal: &Proposal,
+    proposal: &mut Proposal,
     is_forwarded: bool,
 ) -> Result<Bytes, ServiceError> {
     // Below this level, auth cannot be enabled.
     if *caller == Caller::Anonymous && !is_forwarded || host.level() < FeatureLevel::ETCD {
-        return Ok(match proposal.session {
-            None => proposal.command.clone(),
-            session => assemble(None, session, &proposal.command),
-        });
+        return Ok(proposal.assemble(None));
     }
     let envelope =
         Envelope { caller: caller.clone(), is_forwarded, reads: proposal.reads().into() };
-    let entry = assemble(Some(&envelope), proposal.session, &proposal.command);
+    let entry = proposal.assemble(Some(&envelope));
     let bytes_max = CommandLimits::default().command_bytes_max as usize + ENVELOPE_BYTES_MAX;
     if entry.len() > bytes_max {
         let message = format!("the request is too large: {} bytes, limit {bytes_max}", entry.len());

@@ -12,8 +12,9 @@ use raft::node::{Incarnation, Member, Node, NodeId, RoleName};
 
 use super::forward::message::ForwardMessage;
 use super::host::{Host, SendError, current_leader};
+use super::proposal::Proposal;
 use super::publisher::attributes_of;
-use super::request::{Operation, Proposal, Request, Requester, Routing, TIMEOUT_MAX};
+use super::request::{Operation, Request, Requester, Routing, TIMEOUT_MAX};
 use super::state::Service;
 use super::table::Origin;
 use crate::leader::maintenance::has_applied_own_term;
@@ -99,7 +100,8 @@ impl<R: Requester> Service<R> {
             routing: Routing::LeaderOnly,
             operation: Operation::Propose(Proposal::internal(&command)),
         };
-        self.admit(host, now, Origin::ClientUrls(Box::new(member)), request);
+        let key = self.table.insert(Origin::ClientUrls(Box::new(member)), request, now);
+        self.start(host, now, key);
     }
 }
 

@@ -11,9 +11,12 @@ use super::authorize::is_retry;
 use super::error::{Effect, ServiceError};
 use super::host::Host;
 use super::prefix_quota::has_prefix_quotas;
-use super::request::{Operation, Proposal, Request, Requester};
+use super::proposal::Proposal;
+use super::refusal;
+use super::request::Requester;
+use super::stage::{Hold, Stage};
 use super::state::Service;
-use super::table::Pending;
+use super::table::{Key, Pending};
 use super::value_check::ValueCheck;
 use crate::machine::background::INLINE_WORK_MAX;
 use crate::store::SessionTag;
@@ -22,12 +25,10 @@ use crate::store::damage::Cached;
 /// Whether the result of a request may depend on a value that cannot be read. The check also joins
 /// a large transaction for the quotas of prefixes.
 #[inline]
-pub(super) fn needs_check(host: &impl Host, request: &Request) -> bool {
-    let Operation::Propose(proposal @ Proposal { needs_value_check: true, .. }) =
-        &request.operation
-    else {
+fn needs_check(host: &impl Host, proposal: &Proposal) -> bool {
+    if !proposal.uses_values || proposal.checked_values.is_some() {
         return false;
-    };
+    }
     if proposal.is_large && has_prefix_quotas(host) {
         return true;
     }
@@ -44,46 +45,52 @@ fn cached(host: &impl Host) -> Cached {
 }
 
 impl<R: Requester> Service<R> {
-    pub(super) fn check_values(&mut self, host: &mut impl Host, key: usize) {
-        let request = self.table.get_mut(key).map(|pending| &mut pending.request);
-        let (Some(Request { caller, operation: Operation::Propose(proposal), .. }), Some(store)) =
-            (request, host.store().cloned())
-        else {
-            return;
+    /// Starts to load the values that a command compares, unless that is unnecessary or done.
+    #[inline]
+    pub(super) fn check_compared_values(
+        &self,
+        host: &mut impl Host,
+        pending: &Pending<R>,
+    ) -> Result<(), Hold> {
+        let Some(proposal) = pending.proposal().filter(|it| needs_check(host, it)) else {
+            return Ok(());
         };
-        proposal.needs_value_check = false;
-        let (caller, proposal, shared) = (caller.clone(), proposal.clone(), Arc::default());
+        // An earlier leader may have proposed it, in which case it must not be refused.
+        self.check_own_term(host, pending)?;
+        let store = host.store().ok_or_else(|| refusal::state_missing(host))?.clone();
+        let (caller, proposal) = (pending.request.caller.clone(), proposal.clone());
+        let shared = Arc::default();
         let (cached, result) = (cached(host), Arc::downgrade(&shared));
         host.run_check(ValueCheck { store, caller, proposal, cached, result });
-        self.waiting_for_values.push((key, shared));
+        Err(Hold::Wait(Stage::AwaitsValues(shared)))
     }
 
-    /// Continues the requests whose check has ended, and drops the abandoned ones.
+    /// Continues or refuses the writes whose check has ended.
     pub(super) fn end_value_checks(&mut self, host: &mut impl Host, now: Duration) {
-        for (key, result) in std::mem::take(&mut self.waiting_for_values) {
-            let Some(pending) = self.table.get(key) else { continue };
-            match result.get() {
-                None if !pending.is_abandoned() => self.waiting_for_values.push((key, result)),
-                // The session of a retry has its result, so applying it reads no value.
-                Some(Err(error)) if !is_retry(host, &pending.request) => {
-                    let effect = self.effect_of_refusal(key, pending);
-                    let error = ServiceError::from(error.clone()).with_effect(effect);
-                    self.respond(host, now, key, Err(error));
-                }
-                checked => {
-                    let request = self.table.get_mut(key).map(|it| &mut it.request.operation);
-                    if let (Some(Operation::Propose(it)), Some(Ok(writes))) = (request, checked) {
-                        it.checked_writes = writes.clone().map(Box::new);
-                    }
-                    self.dispatch(host, now, key);
-                }
+        let ended = self.table.queues().values.iter().filter_map(|(_, key)| {
+            let Stage::AwaitsValues(result) = self.table[*key].stage() else { return None };
+            result.get().map(|_| (*key, Arc::clone(result)))
+        });
+        for (key, result) in Vec::from_iter(ended) {
+            self.table.set_stage(key, Stage::Running);
+            // The session of a retry has its result, so applying it reads no value.
+            if let Some(Err(error)) = result.get()
+                && !is_retry(host, &self.table[key].request)
+            {
+                let error = ServiceError::from(error.clone());
+                self.conclude(host, now, key, Err(error.with_effect(self.effect_of_refusal(key))));
+                continue;
             }
+            if let Some(proposal) = self.table[key].proposal_mut() {
+                proposal.checked_values = Some(result);
+            }
+            self.dispatch(host, now, key);
         }
     }
 
-    /// An earlier attempt of the same write may have been proposed before the damage occurred.
-    pub(super) fn effect_of_refusal(&self, key: usize, refused: &Pending<R>) -> Effect {
-        let write = write_of(refused);
+    /// A client or a member may have sent the same write before, and that attempt may be in flight.
+    pub(super) fn effect_of_refusal(&self, key: Key) -> Effect {
+        let write = write_of(&self.table[key]);
         let mut others = self.table.iter().filter(|(other, _)| *other != key);
         match write.is_some() && others.any(|(_, other)| write_of(other) == write) {
             true => Effect::Unknown,
@@ -94,6 +101,5 @@ impl<R: Requester> Service<R> {
 
 /// Identifies a write among its attempts.
 fn write_of<R>(pending: &Pending<R>) -> Option<SessionTag> {
-    let Operation::Propose(proposal) = &pending.request.operation else { return None };
-    Some(SessionTag { lowest_unanswered: 0, ..proposal.decode()?.session? })
+    Some(SessionTag { lowest_unanswered: 0, ..pending.proposal()?.decode()?.session? })
 }

@@ -5,8 +5,10 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
+use super::authorize::may_renew_early;
 use super::error::{ErrorKind, ServiceError};
 use super::host::Host;
+use super::request::{Operation, Request};
 use super::response::ResponseBody;
 use crate::leader::lease_timers::{LeaseTimers, Renewal};
 use crate::store::auth::LEASE_PAGE_MAX;
@@ -18,8 +20,11 @@ const PAGE_ENTRIES_MAX: usize = LEASE_PAGE_MAX;
 
 /// Renews a lease when its keep-alive arrives, so that it does not expire while a slow disk delays
 /// the confirmation.
-pub(super) fn renew_on_arrival(host: &mut impl Host, subject: &LeaseSubject, now: Duration) {
-    if let LeaseSubject::KeepAlive(id) = *subject
+#[inline]
+pub(super) fn renew_on_arrival(host: &mut impl Host, request: &Request, now: Duration) {
+    if let Operation::Lease(subject) = &request.operation
+        && let LeaseSubject::KeepAlive(id) = **subject
+        && may_renew_early(host, request)
         && let Some((leases, timers)) = host.lease_timers()
     {
         timers.renew(leases, id, now);

@@ -8,9 +8,9 @@ use bytes::Bytes;
 use super::authorize::is_retry;
 use super::error::{Effect, ErrorKind, ServiceError};
 use super::host::Host;
-use super::request::{Operation, Requester};
+use super::request::Requester;
 use super::state::Service;
-use super::table::Origin;
+use super::table::{Key, Origin};
 use crate::config::format_size;
 use crate::store::Keys;
 use crate::store::auth::Need;
@@ -22,20 +22,24 @@ pub(super) fn has_prefix_quotas(host: &impl Host) -> bool {
 }
 
 impl<R: Requester> Service<R> {
-    /// Decides on a request that is about to go to the replica.
-    #[inline(never)]
-    pub(super) fn reserve_prefixes(
+    /// Reserves what a command adds to the prefixes that have a quota, or refuses the command.
+    #[inline]
+    pub(super) fn check_prefix_quotas(
         &mut self,
         host: &impl Host,
-        key: usize,
+        key: Key,
     ) -> Result<(), ServiceError> {
-        self.table.prefixes.release(key);
-        let (Some(pending), Some(store)) = (self.table.get(key), host.store()) else {
+        if has_prefix_quotas(host) { self.reserve_prefixes(host, key) } else { Ok(()) }
+    }
+
+    #[inline(never)]
+    fn reserve_prefixes(&mut self, host: &impl Host, key: Key) -> Result<(), ServiceError> {
+        let pending = &self.table[key];
+        let (Some(proposal), Some(store)) = (pending.proposal(), host.store()) else {
             return Ok(());
         };
-        let Operation::Propose(proposal) = &pending.request.operation else { return Ok(()) };
         let writes = match proposal.is_large {
-            true => proposal.checked_writes.as_deref().cloned(),
+            true => proposal.checked_values.as_ref().and_then(|it| it.get()?.clone().ok()?),
             false => {
                 let Some(command) = proposal.decode() else { return Ok(()) };
                 store.prefix_writes(&pending.request.caller, &command.mutation)
@@ -56,15 +60,14 @@ impl<R: Requester> Service<R> {
     /// permission, who must not learn of the quota, and the retry of a write that was applied must
     /// get its result.
     #[cold]
-    fn effect_of_quota_refusal(&self, host: &impl Host, key: usize) -> Option<Effect> {
-        let pending = self.table.get(key)?;
-        let Operation::Propose(proposal) = &pending.request.operation else { return None };
-        let command = proposal.decode()?;
+    fn effect_of_quota_refusal(&self, host: &impl Host, key: Key) -> Option<Effect> {
+        let pending = &self.table[key];
+        let command = pending.proposal()?.decode()?;
         let need = Need::Command(&command.mutation, &[]);
         host.store()?.authorize(&pending.request.caller, need).ok()?;
         // A server that forwards a write knows its earlier attempts itself.
         (!is_retry(host, &pending.request)).then(|| match pending.origin {
-            Origin::Local(_) => self.effect_of_refusal(key, pending),
+            Origin::Local(_) if pending.attempts.is_none() => self.effect_of_refusal(key),
             _ => Effect::NotApplied,
         })
     }

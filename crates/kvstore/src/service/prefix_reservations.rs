@@ -41,6 +41,11 @@ impl PrefixReservations {
         }
     }
 
+    /// The requests that hold a reservation.
+    pub(super) fn holders(&self) -> impl Iterator<Item = usize> {
+        self.by_request.keys().copied()
+    }
+
     /// Reserves what a write adds, or returns the prefix and the limit that it would exceed.
     pub(super) fn reserve(
         &mut self,

@@ -131,6 +131,23 @@ pub(super) fn no_leader(host: &impl Host) -> ServiceError {
     ServiceError::not_applied(ErrorKind::NoLeader, message).with_server(server).with_leader(leader)
 }
 
+/// Admission control refuses a write that has waited.
+#[cold]
+pub(super) fn not_admitted(host: &impl Host, reason: &str) -> ServiceError {
+    if host.node().and_then(|node| node.leader()).is_none() {
+        return no_leader(host);
+    }
+    let message = format!("the server is overloaded, and {reason}; retry later, or send less");
+    ServiceError::not_applied(ErrorKind::Overloaded, message)
+}
+
+/// A write that may be applied has reached its deadline.
+#[cold]
+pub(super) fn outcome_unknown(host: &impl Host) -> ServiceError {
+    let message = "the write was not committed in time; it may or may not be applied";
+    ServiceError::unknown(ErrorKind::Timeout, message).with_server(server_state(host))
+}
+
 /// The request needs a feature level that the cluster has not reached.
 #[cold]
 pub(super) fn level_too_low(host: &impl Host, needed: FeatureLevel) -> ServiceError {

@@ -2,22 +2,13 @@
 
 use std::time::Duration;
 
-use bytes::Bytes;
 use raft::node::Reservation;
 use serde::{Deserialize, Serialize};
 
-use super::error::{Effect, Outage, ServiceError};
+use super::error::{Effect, Outage};
+use super::proposal::{Proposal, keys_bytes};
 use crate::store::auth::Caller;
-use crate::store::command::{
-    self, Command, CommandLimits, EncodedBody, Invalid, SHORT_KEY_BYTES_MAX,
-};
-use crate::store::cost::growth_max;
-use crate::store::nested::{NESTED_ITEMS_MAX, NestedTxn};
-use crate::store::prefix_quota::PrefixWrites;
-use crate::store::{
-    self, Class, Extension, FeatureLevel, Keys, LogCommand, Mutation, Revision, SessionTag, Store,
-    Undecodable, UrlList,
-};
+use crate::store::{FeatureLevel, Keys, Revision, UrlList};
 use crate::wire::admin::MemberChange;
 use crate::wire::lease::LeaseSubject;
 use crate::wire::request::Consistency;
@@ -27,9 +18,6 @@ pub const REQUEST_OVERHEAD_BYTES: u64 = 256;
 
 /// No request waits longer than this, whatever its client asks for.
 pub(crate) const TIMEOUT_MAX: Duration = Duration::from_secs(300);
-
-/// The largest value below [`FeatureLevel::ETCD`]: the limit of the releases before it.
-const OLD_VALUE_BYTES_MAX: u32 = 1 << 20;
 
 /// One request.
 #[derive(Clone, Debug)]
@@ -198,181 +186,6 @@ pub enum PeerReports {
     Request,
 }
 
-/// A command that has been validated. Only such a command can be proposed.
-#[derive(Clone, Debug)]
-pub struct Proposal {
-    pub(super) command: Bytes,
-    /// The session that the forwarder has given it. It is not in `command`.
-    pub(super) session: Option<SessionTag>,
-    level: FeatureLevel,
-    /// The number of keys that it may create, at most.
-    set_count: u32,
-    kept_values: u32,
-    /// The size of the parts that it joins.
-    uploaded_bytes: u32,
-    /// It may compare or keep values, and this server has not tried to load them yet.
-    pub(super) needs_value_check: bool,
-    /// It is a compaction or an administrative command, which does not wait for admission.
-    pub(super) is_urgent: bool,
-    /// It ends an upload, so its keys are known only after the check of its values.
-    pub(super) is_large: bool,
-    /// What that check has found it to do to the keys with a quota.
-    pub(super) checked_writes: Option<Box<PrefixWrites>>,
-    reads: Option<Box<[Keys]>>,
-}
-
-impl Proposal {
-    /// A command that the service itself has made, and that no client may send.
-    pub(super) fn internal(command: &Extension) -> Proposal {
-        Proposal::valid(command.to_bytes(None), command.level(), &command.clone().into())
-    }
-
-    #[inline]
-    fn valid(command: Bytes, level: FeatureLevel, mutation: &Mutation<'_>) -> Proposal {
-        let small = |number: u64| u32::try_from(number).unwrap_or(u32::MAX);
-        let kept_values = small(mutation.kept_value_count() as u64);
-        Proposal {
-            command,
-            session: None,
-            level,
-            set_count: small(mutation.set_count()),
-            kept_values,
-            uploaded_bytes: small(mutation.uploaded_bytes()),
-            needs_value_check: kept_values > 0 || mutation.may_compare_values(),
-            is_urgent: match mutation {
-                Mutation::Compact(..) => true,
-                Mutation::UploadPart(_) => false,
-                other => other.class() != Class::Data,
-            },
-            is_large: matches!(mutation, Mutation::LargeTxn(_)),
-            checked_writes: None,
-            reads: None,
-        }
-    }
-
-    /// Validates an encoded [command](crate::store::command).
-    ///
-    /// # Errors
-    /// It is malformed, exceeds a limit, or is reserved for the leader.
-    pub fn new(command: Bytes, limits: &CommandLimits) -> Result<Proposal, ServiceError> {
-        let (level, mutation) = command::decode_valid(&command, limits)?;
-        let valid = Proposal::valid(Bytes::new(), level, &mutation);
-        Ok(Proposal { command, ..valid })
-    }
-
-    /// Validates and encodes a put or a delete, without decoding it again.
-    ///
-    /// # Errors
-    /// It exceeds a limit.
-    pub fn of_operation(
-        operation: store::Operation<'_>,
-        limits: &CommandLimits,
-    ) -> Result<Proposal, ServiceError> {
-        let command = Command { session: None, operation }.to_bytes();
-        Proposal::encoded(command, EncodedBody::Operation(operation), limits)
-    }
-
-    /// The same for a transaction that fits in one log entry.
-    ///
-    /// # Errors
-    /// It is malformed, or exceeds a limit.
-    pub fn of_txn(txn: NestedTxn, limits: &CommandLimits) -> Result<Proposal, ServiceError> {
-        txn.check_log_entry().map_err(|error| Invalid::from(Undecodable::from(error)))?;
-        let extension = Box::new(Extension::Txn(txn));
-        Proposal::encoded(extension.to_bytes(None), EncodedBody::Extension(extension), limits)
-    }
-
-    #[inline]
-    fn encoded(
-        command: Bytes,
-        body: EncodedBody<'_>,
-        limits: &CommandLimits,
-    ) -> Result<Proposal, ServiceError> {
-        let (level, mutation) = (body.level(), body.validate(limits)?);
-        command::check_size("request", &command, limits.command_bytes_max)?;
-        debug_assert_eq!(
-            command::validate(&command, limits),
-            Ok(()),
-            "every member must decode it"
-        );
-        Ok(Proposal::valid(command, level, &mutation))
-    }
-
-    /// The encoded command.
-    #[must_use]
-    pub fn command(&self) -> &Bytes {
-        &self.command
-    }
-
-    /// Decodes the command, for the rare decisions that need more than the fields of this type.
-    pub(super) fn decode(&self) -> Option<LogCommand<'_>> {
-        let command = LogCommand::from_bytes(&self.command).ok()?;
-        Some(LogCommand { session: self.session.or(command.session), ..command })
-    }
-
-    /// Declares that the response will contain the previous values of these keys. The command is
-    /// then applied only if the caller may read them.
-    ///
-    /// # Errors
-    /// The command and these keys together are too large.
-    pub fn reading(self, keys: Vec<Keys>) -> Result<Proposal, ServiceError> {
-        let proposal = Proposal { reads: Some(keys.into()), ..self };
-        let (bytes, bytes_max) =
-            (proposal.bytes() as u64, CommandLimits::default().command_bytes_max);
-        if bytes > u64::from(bytes_max) || proposal.reads().len() > NESTED_ITEMS_MAX {
-            return Err(Invalid::TooLarge { part: "request", bytes, bytes_max }.into());
-        }
-        Ok(proposal)
-    }
-
-    pub(super) fn reads(&self) -> &[Keys] {
-        self.reads.as_deref().unwrap_or_default()
-    }
-
-    fn bytes(&self) -> usize {
-        self.command.len() + keys_bytes(self.reads())
-    }
-
-    /// An upper bound of the values that it copies without containing them. Their current size is
-    /// no bound, because writes in flight can change it.
-    pub(super) fn copied_bytes_max(&self, store: &Store) -> u64 {
-        u64::from(self.kept_values) * store.value_bytes_max()
-    }
-
-    /// An upper bound of the memory that it adds to the current keys.
-    pub(super) fn growth_max(&self) -> u64 {
-        growth_max(self.command.len() + self.uploaded_bytes as usize, self.set_count.into())
-    }
-
-    /// Checks the limits of the releases that a cluster at `level` may still run. The error has the
-    /// level that lifts the limit.
-    pub(super) fn check_old_limits(
-        &self,
-        level: FeatureLevel,
-    ) -> Result<(), (Invalid, FeatureLevel)> {
-        let none = CommandLimits {
-            key_bytes_max: u32::MAX,
-            value_bytes_max: u32::MAX,
-            command_bytes_max: u32::MAX,
-        };
-        let old_limits = [
-            (FeatureLevel::LARGE, CommandLimits { key_bytes_max: SHORT_KEY_BYTES_MAX, ..none }),
-            (FeatureLevel::ETCD, CommandLimits { value_bytes_max: OLD_VALUE_BYTES_MAX, ..none }),
-        ];
-        for (lifted_at, limits) in old_limits {
-            let lowest = limits.key_bytes_max.min(limits.value_bytes_max);
-            if level < lifted_at
-                && self.command.len() > lowest as usize
-                && let Err(it @ Invalid::TooLarge { .. }) =
-                    command::validate(&self.command, &limits)
-            {
-                return Err((it, lifted_at));
-            }
-        }
-        Ok(())
-    }
-}
-
 /// What a request needs from the replica.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Access {
@@ -440,7 +253,7 @@ impl Operation {
     /// The size of its command, or 0 if it is no write.
     #[must_use]
     pub fn command_bytes(&self) -> u64 {
-        if let Operation::Propose(proposal) = self { proposal.command.len() as u64 } else { 0 }
+        if let Operation::Propose(proposal) = self { proposal.command().len() as u64 } else { 0 }
     }
 
     /// What is known of the operation if it ends without a result.
@@ -478,10 +291,4 @@ impl Operation {
         };
         REQUEST_OVERHEAD_BYTES + own as u64
     }
-}
-
-/// An upper bound of the size of these keys when they are encoded.
-fn keys_bytes(keys: &[Keys]) -> usize {
-    const OVERHEAD_BYTES: usize = 8;
-    keys.iter().map(|keys| keys.bytes() + OVERHEAD_BYTES).sum()
 }

@@ -1,6 +1,5 @@
-//! The state of the service, and how a response leaves it.
+//! The state of the service.
 
-use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 use std::vec::Drain;
@@ -13,17 +12,15 @@ use super::catch_up::CatchUp;
 use super::error::{Outage, ServiceError};
 use super::forward::forwarder::Forwarder;
 use super::forward::watching::Watching;
-use super::host::Host;
 use super::members::MemberChanges;
 use super::publisher::Publisher;
 use super::request::Requester;
-use super::response::{Response, ResponseBody};
+use super::response::Response;
 use super::table::{Origin, RequestTable};
-use super::value_check::CheckResult;
 use crate::leader::maintenance::has_applied_own_term;
 use crate::store::command::CommandLimits;
 use crate::store::compression::{Compression, Compressor};
-use crate::store::{Revision, Store, View};
+use crate::store::{Store, View};
 
 /// The settings of a service.
 #[derive(Clone, Debug)]
@@ -64,45 +61,32 @@ impl Leadership {
 
 /// The requests of one server. `R` is the return address that its front ends use.
 ///
-/// Invariant: an entry of `table` is in exactly one place: with the replica, in
-/// `waiting_for_leader`, in `waiting_for_quota`, in `waiting_for_values`, in `waiting_for_reset`,
-/// or in both sets of waits for a revision.
+/// `invariants.rs` lists what holds between any two calls.
 #[derive(Debug)]
 pub struct Service<R> {
     pub(super) options: ServiceOptions,
     pub(super) compressor: Compressor,
-    pub(super) admission: Admission<R>,
+    pub(super) admission: Admission,
     pub(super) table: RequestTable<R>,
-    pub(super) forwarder: Forwarder<R>,
+    pub(super) forwarder: Forwarder,
     pub(super) watching: Watching,
     pub(super) publisher: Publisher,
     pub(super) alarm: SpaceAlarm,
     pub(super) member_changes: MemberChanges,
-    /// Keys of the table, by the time at which the wait ends.
-    pub(super) waiting_for_leader: BTreeSet<(Duration, usize)>,
-    /// Writes that wait for the writes in flight, oldest first.
-    pub(super) waiting_for_quota: VecDeque<usize>,
-    /// Writes whose compared values are being loaded.
-    pub(super) waiting_for_values: Vec<(usize, Arc<CheckResult>)>,
-    /// Confirmed keep-alives that wait for the removal of their lease's checkpoint.
-    pub(super) waiting_for_reset: Vec<usize>,
-    /// The leader's count of ended checkpoint commands when those keep-alives were last tried.
+    /// The leader's count of ended checkpoint commands when waiting keep-alives were last tried.
     pub(super) checkpoints_ended: Option<u64>,
-    /// Waits for a revision, by that revision and by their deadline.
-    pub(super) waiting_for_revision: BTreeSet<(Revision, usize)>,
-    pub(super) revision_deadlines: BTreeSet<(Duration, usize)>,
     /// `None` until the replica runs.
     pub(super) leadership: Option<Leadership>,
     /// The latest outage, and when it began.
     pub(super) outage: Outage,
     pub(super) leaderless_since: Duration,
-    pub(super) next_deadline_scan: Duration,
+    pub(super) next_scan: Duration,
     pub(super) is_stopping: bool,
     pub(super) catch_up: CatchUp,
     pub(super) pinned_views: Vec<Arc<View>>,
     /// The view that the responses of the current batch share.
     view: Option<Arc<View>>,
-    responses: Vec<(R, Result<Response, ServiceError>)>,
+    pub(super) responses: Vec<(R, Result<Response, ServiceError>)>,
 }
 
 impl<R: Requester> Service<R> {
@@ -112,23 +96,17 @@ impl<R: Requester> Service<R> {
         Service {
             compressor: Compressor::new(options.compression),
             admission: Admission::new(&options.admission),
-            table: RequestTable::new(),
-            forwarder: Forwarder::new(options.nonce, options.election_timeout),
+            table: RequestTable::new(options.nonce),
+            forwarder: Forwarder::new(options.nonce),
             watching: Watching::default(),
             publisher: Publisher::default(),
             alarm: SpaceAlarm::new(options.election_timeout),
             member_changes: MemberChanges::new(options.election_timeout),
-            waiting_for_leader: BTreeSet::new(),
-            waiting_for_quota: VecDeque::new(),
-            waiting_for_values: Vec::new(),
-            waiting_for_reset: Vec::new(),
             checkpoints_ended: None,
-            waiting_for_revision: BTreeSet::new(),
-            revision_deadlines: BTreeSet::new(),
             leadership: None,
             outage: Outage::FIRST,
             leaderless_since: Duration::ZERO,
-            next_deadline_scan: Duration::ZERO,
+            next_scan: Duration::ZERO,
             is_stopping: false,
             catch_up: CatchUp::default(),
             pinned_views: Vec::new(),
@@ -147,19 +125,16 @@ impl<R: Requester> Service<R> {
 
     /// The requesters that still wait for a response.
     pub fn requesters(&self) -> impl Iterator<Item = &R> {
-        let local = self.table.iter().filter_map(|(_, pending)| match &pending.origin {
+        self.table.iter().filter_map(|(_, pending)| match &pending.origin {
             Origin::Local(requester) => Some(requester),
-            Origin::Own(_) | Origin::Forwarded(_) | Origin::ClientUrls(_) | Origin::Abandoned => {
-                None
-            }
-        });
-        local.chain(self.forwarder.requesters()).chain(self.admission.requesters())
+            Origin::Member(_) | Origin::ClientUrls(_) | Origin::Ended => None,
+        })
     }
 
     /// Whether the service holds no request, not even one that has timed out.
     #[must_use]
     pub fn is_empty(&self) -> bool {
-        self.bytes() == 0
+        self.table.is_empty()
     }
 
     /// When this server last lost its leader.
@@ -168,30 +143,9 @@ impl<R: Requester> Service<R> {
         self.leaderless_since
     }
 
-    /// The memory that the requests in flight are assumed to use.
-    pub(super) fn bytes(&self) -> u64 {
-        self.table.bytes() + self.forwarder.bytes() + self.admission.bytes()
-    }
-
     /// The current view of `store`.
     pub(super) fn view(&mut self, store: &Store) -> Arc<View> {
         let view = self.view.take().filter(|view| view.applied() == store.applied());
         Arc::clone(self.view.insert(view.unwrap_or_else(|| Arc::new(store.view()))))
-    }
-
-    /// Queues the response for a front end.
-    #[inline(always)]
-    pub(super) fn respond_locally(
-        &mut self,
-        host: &impl Host,
-        requester: R,
-        result: Result<ResponseBody, ServiceError>,
-    ) {
-        let response = result.map(|body| Response {
-            term: host.node().map_or(Term(0), Node::term),
-            revision: host.store().map_or(Revision(0), Store::revision),
-            body,
-        });
-        self.responses.push((requester, response));
     }
 }

@@ -4,16 +4,17 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
-use raft::node::{Event, Index, ProposeError, StepDown, TransferError};
+use raft::node::{Event, Index, ProposeError, ReadId, StepDown, TransferError};
 use raft::replica::{Completion, Token};
 
 use super::error::{Effect, ErrorKind, ServiceError};
 use super::host::Host;
-use super::request::{Operation, Requester};
+use super::proposal::Proposal;
+use super::request::Requester;
 use super::response::{ResponseBody, TxnResults};
+use super::stage::Stage;
 use super::state::{Leadership, Service};
-use super::table::{Origin, Pending, key_of};
+use super::table::{Key, Origin, Pending, key_of};
 use super::{admin, refusal};
 use crate::machine::observed::Machine;
 use crate::store::{View, WriteError, WriteOutcome, WriteResult};
@@ -24,8 +25,10 @@ impl<R: Requester> Service<R> {
     #[inline]
     pub fn before_turn(&mut self, host: &mut impl Host, now: Duration) {
         self.admit_queued(host, now);
-        if self.forwarder.bytes() > 0 {
-            self.send_forwarded(host, now);
+        if !self.table.queues().attempt.is_empty()
+            || !self.forwarder.sessions.open_writes().is_empty()
+        {
+            self.make_attempts(host, now);
         }
     }
 
@@ -46,12 +49,16 @@ impl<R: Requester> Service<R> {
             self.on_completion(host, now, completion, pinned);
         }
         for (tag, index, applied) in observations.commands {
-            self.on_own_apply(host, tag, (index, applied), pinned);
+            self.on_session_entry_applied(host, tag, (index, applied), pinned);
         }
         self.pinned_views = observations.pinned_views;
         if has_changed {
-            self.dispatch_waiting(host, now);
-            self.scan_queued(host, now);
+            for key in self.table.keys_where(|it| matches!(it.stage(), Stage::AwaitsLeader { .. }))
+            {
+                self.resume(host, now, key);
+            }
+            // Writes that await admission may now have to be redirected.
+            self.next_scan = now;
         }
         self.maintain_client_urls(host, now);
         self.alarm.after_turn(host, now);
@@ -66,13 +73,19 @@ impl<R: Requester> Service<R> {
         std::mem::take(&mut self.pinned_views)
     }
 
-    /// Whether the number of a token or read id belongs to a request of the service.
+    /// Whether the number of a token or read id belongs to a request that the service has passed to
+    /// the replica, and that the replica has not completed.
     #[must_use]
     pub fn holds(&self, number: u64) -> bool {
-        self.table.get(key_of(number)).is_some()
+        self.table.find(key_of(number)).is_some_and(|it| it.stage().is_with_replica())
     }
 
-    fn observe_leadership(&mut self, host: &impl Host, now: Duration, events: &[Event]) -> bool {
+    fn observe_leadership(
+        &mut self,
+        host: &mut impl Host,
+        now: Duration,
+        events: &[Event],
+    ) -> bool {
         let Some(after) = host.node().map(Leadership::of) else { return false };
         if self.leadership == Some(after) {
             return false;
@@ -91,7 +104,10 @@ impl<R: Requester> Service<R> {
             self.outage = self.outage.next();
         }
         if before.is_some_and(|before| (before.leader, before.term) != (after.leader, after.term)) {
-            self.forwarder.retry_all();
+            let is_sent = |it: &Pending<R>| matches!(it.stage(), Stage::AwaitsResult { .. });
+            for key in self.table.keys_where(|it| is_sent(it) && it.may_be_retried()) {
+                self.resume(host, now, key);
+            }
             self.publisher.on_leadership_changed();
         }
         true
@@ -105,46 +121,43 @@ impl<R: Requester> Service<R> {
         completion: Completion<WriteResult>,
         pinned: &[Arc<View>],
     ) {
-        let (Token(number), result) = match completion {
-            Completion::ReadReady(id) => return self.serve_read(host, now, key_of(id.0)),
+        let key = key_of(completed_number(&completion));
+        let stage = self.table.set_stage(key, Stage::Running);
+        assert!(stage.is_with_replica(), "the replica completes a request once");
+        let pending = &self.table[key];
+        if matches!(pending.origin, Origin::Ended) {
+            return drop(self.table.remove(key));
+        }
+        let result = match completion {
+            Completion::ReadReady(_) => return self.serve(host, now, key),
             // Nothing was read yet, so the read can start again.
-            Completion::ReadLost(id, _) | Completion::ReadRefused(id, _) => {
-                return self.dispatch(host, now, key_of(id.0));
+            Completion::ReadLost(..) | Completion::ReadRefused(..) => {
+                return self.dispatch(host, now, key);
             }
-            Completion::Applied(token, index, applied) => {
-                let Some(Pending { origin, request, .. }) = self.table.remove(key_of(token.0))
-                else {
-                    return;
-                };
-                let Operation::Propose(proposal) = request.operation else { return };
-                // `on_own_apply` responds when this server applies the entry, as on a follower.
-                if matches!(origin, Origin::Own(_)) && !matches!(applied, Err(WriteError::Auth(_)))
-                {
-                    return;
+            Completion::Applied(_, index, applied) => match &pending.attempts {
+                None => self.result_of(host, key, (index, applied), pinned),
+                Some(earlier) => {
+                    let attempt = (key, earlier.undecided_count());
+                    return self.on_attempt_applied(host, attempt, (index, applied), pinned);
                 }
-                let result = self.result_of(host, proposal.command, (index, applied), pinned);
-                return self.respond_to(host, now, origin, result);
-            }
+            },
             // The request never entered the log, or another leader's entry has replaced it.
-            Completion::Refused(token, ProposeError::NotLeader { .. })
-            | Completion::TransferRefused(token, TransferError::NotLeader { .. }) => {
-                self.table.reserve(key_of(token.0), 0);
-                return self.dispatch(host, now, key_of(token.0));
+            Completion::Refused(_, ProposeError::NotLeader { .. })
+            | Completion::TransferRefused(_, TransferError::NotLeader { .. }) => {
+                return self.dispatch(host, now, key);
             }
             // Soon there is another leader, or this one resumes.
-            Completion::Refused(token, ProposeError::Transferring { .. }) => {
-                self.table.reserve(key_of(token.0), 0);
-                return self.wait_for_leader(host, key_of(token.0));
+            Completion::Refused(_, ProposeError::Transferring { .. }) => {
+                let stage = self.leader_wait(host, pending);
+                return self.wait(host, key, stage);
             }
-            Completion::Refused(token, error) => (token, Err(refused(host, &error))),
-            Completion::Unknown(token) => (token, Err(leadership_lost(host))),
-            Completion::Changed(token, outcome) => (token, admin::change_result(host, outcome)),
-            Completion::Transferred(token, ended) => (token, admin::transfer_result(host, ended)),
-            Completion::TransferRefused(token, error) => {
-                (token, Err(admin::not_transferred(error)))
-            }
+            Completion::Refused(_, error) => Err(refused(host, &error)),
+            Completion::Unknown(_) => Err(leadership_lost(host)),
+            Completion::Changed(_, outcome) => admin::change_result(host, outcome),
+            Completion::Transferred(_, ended) => admin::transfer_result(host, ended),
+            Completion::TransferRefused(_, error) => Err(admin::not_transferred(error)),
         };
-        self.respond(host, now, key_of(number), result);
+        self.conclude(host, now, key, result);
     }
 
     /// The response to a command that this server applied in the last turn.
@@ -152,7 +165,7 @@ impl<R: Requester> Service<R> {
     pub(super) fn result_of(
         &mut self,
         host: &impl Host,
-        command: Bytes,
+        key: Key,
         (index, applied): (Index, WriteResult),
         pinned: &[Arc<View>],
     ) -> Result<ResponseBody, ServiceError> {
@@ -167,8 +180,23 @@ impl<R: Requester> Service<R> {
             (None, Some(store)) => self.view(store),
             (None, None) => return Err(refusal::state_missing(host).with_effect(Effect::Unknown)),
         };
+        let command = self.table[key].proposal().map(Proposal::share_command).unwrap_or_default();
         Ok(ResponseBody::Txn(index, Box::new(TxnResults { command, outcome, view })))
     }
+}
+
+/// The number of the token or read ID that a completion belongs to.
+pub fn completed_number(completion: &Completion<WriteResult>) -> u64 {
+    let (Completion::Applied(Token(number), ..)
+    | Completion::Refused(Token(number), _)
+    | Completion::Unknown(Token(number))
+    | Completion::Changed(Token(number), _)
+    | Completion::Transferred(Token(number), _)
+    | Completion::TransferRefused(Token(number), _)
+    | Completion::ReadReady(ReadId(number))
+    | Completion::ReadLost(ReadId(number), _)
+    | Completion::ReadRefused(ReadId(number), _)) = completion;
+    *number
 }
 
 #[cold]

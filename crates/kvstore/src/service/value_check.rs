@@ -1,16 +1,11 @@
 //! The work that the service hands to its host before it proposes a command that compares values.
 
-use std::sync::{OnceLock, Weak};
+use std::sync::Weak;
 
-use super::request::Proposal;
+use super::proposal::{CheckResult, Proposal};
+use crate::store::Store;
 use crate::store::auth::Caller;
 use crate::store::damage::Cached;
-use crate::store::prefix_quota::PrefixWrites;
-use crate::store::{LoadError, Store};
-
-/// Where a check leaves its result, with what a large transaction does to the keys that have a
-/// quota. The service drops it when the request has ended.
-pub(super) type CheckResult = OnceLock<Result<Option<PrefixWrites>, LoadError>>;
 
 /// The loading of one command's values. It may wait for the disk.
 #[derive(Debug)]

@@ -1,5 +1,4 @@
-//! Requests that wait: for a leader, for a revision, for the reset of a lease checkpoint, or for
-//! the replica beyond their deadline.
+//! How waits end: because what a request waited for has happened, at its deadline, or at shutdown.
 //!
 //! A request with [`Routing::Redirect`] waits for a leader until the outage has lasted the longest
 //! election timeout, so that clients need not poll. A server that has had no leader for longer may
@@ -8,36 +7,199 @@
 //! request waits for another election timeout. However long an outage lasts, each client sends one
 //! request per election timeout.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
-use bytes::Bytes;
+use raft::node::Node;
 
-use super::error::{Effect, ErrorKind, ServiceError};
+use super::error::{ErrorKind, ServiceError};
 use super::host::Host;
+use super::proposal::Proposal;
 use super::refusal;
-use super::request::{Operation, Requester, Routing};
-use super::response::ResponseBody;
+use super::request::{Access, Requester, Routing};
+use super::stage::Stage;
 use super::state::Service;
-use super::table::{Origin, Pending};
-use crate::store::{Revision, Store};
+use super::table::{Key, Origin, Pending};
+use crate::store::Store;
 
-/// Requests rarely reach their deadline in the replica or the forwarder, so they are found by a
-/// periodic scan instead of being kept in order.
-const DEADLINE_SCAN_INTERVAL: Duration = Duration::from_millis(100);
+/// Requests rarely reach their deadline, so most are found by a periodic scan instead of a timer.
+const SCAN_INTERVAL: Duration = Duration::from_millis(100);
 
-/// The maximum number of requests that wait for a revision.
-const REVISION_WAITS_MAX: usize = 1 << 16;
+/// A command that has waited this long for admission is copied out of the buffer that it shares.
+const SHARING_MAX: Duration = Duration::from_secs(1);
+
+/// What the scan does with a request.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Due {
+    /// It continues.
+    Resume,
+    /// It ends without a result.
+    Expire,
+}
 
 impl<R: Requester> Service<R> {
-    pub(super) fn wait_for_leader(&mut self, host: &impl Host, key: usize) {
-        let Some(pending) = self.table.get(key) else { return };
-        let until = self.end_of_leader_wait(host, pending.request.routing, pending.arrived);
-        self.waiting_for_leader.insert((until.min(pending.request.deadline), key));
-        let Some(pending) = self.table.get_mut(key) else { return };
-        // The command shares a buffer with other data, which a long wait would keep in memory.
-        if let Operation::Propose(proposal) = &mut pending.request.operation {
-            proposal.command = Bytes::copy_from_slice(&proposal.command);
+    /// Ends the waits that are over, and the requests whose deadline has passed. A server without a
+    /// replica takes no turns, and must call this itself.
+    pub fn end_waits(&mut self, host: &mut impl Host, now: Duration) {
+        self.admission.end_recheck(now);
+        while let Some(&(revision, key)) = self.table.queues().revision.first()
+            && (host.store().map(Store::revision).is_none_or(|current| current >= revision)
+                || refusal::check_quarantine(host).is_err())
+        {
+            self.resume(host, now, key);
         }
+        while let Some(&(until, key)) = self.table.queues().timers.first()
+            && until <= now
+        {
+            self.expire(host, now, key);
+        }
+        if !self.table.queues().values.is_empty() {
+            self.end_value_checks(host, now);
+        }
+        // The writes that wait for the quota continue in order, until one must wait again.
+        while let Some(&first) = self.table.queues().quota.first() {
+            self.resume(host, now, first.1);
+            if self.table.queues().quota.first() == Some(&first) {
+                break;
+            }
+        }
+        if !self.table.queues().reset.is_empty() {
+            self.retry_keep_alives(host, now);
+        }
+        if now >= self.next_scan {
+            self.scan(host, now);
+        }
+    }
+
+    /// When [`end_waits`](Self::end_waits) must be called at the latest.
+    #[must_use]
+    pub fn next_deadline(&self) -> Option<Duration> {
+        let timer = self.table.queues().timers.first().map(|(at, _)| *at);
+        let scan = (!self.table.is_empty()).then_some(self.next_scan);
+        [timer, scan, self.admission.recheck_at()].into_iter().flatten().min()
+    }
+
+    /// Rejects new requests from now on, and ends those that only wait. The others continue, so
+    /// that their clients learn the outcome.
+    pub fn begin_stop(&mut self, host: &mut impl Host) {
+        self.is_stopping = true;
+        self.admission.queue.extract(|_| true);
+        for key in self.table.keys_where(|it| !it.stage().is_with_replica() && !it.may_be_applied())
+        {
+            self.end(host, key, Err(ServiceError::shutting_down()));
+        }
+    }
+
+    /// Continues a request whose wait is over.
+    pub(super) fn resume(&mut self, host: &mut impl Host, now: Duration, key: Key) {
+        match self.table.set_stage(key, Stage::Running) {
+            Stage::AwaitsAdmission { .. } => {
+                self.table.renumber(key);
+                self.start(host, now, key);
+            }
+            Stage::AwaitsAttempt | Stage::AwaitsResult { .. } => {
+                self.wait(host, key, Stage::AwaitsAttempt);
+            }
+            Stage::AwaitsRevision(revision) => self.serve_revision(host, now, key, revision),
+            Stage::AwaitsReset => self.serve(host, now, key),
+            stage => {
+                assert!(!stage.is_with_replica(), "only a completion continues such a request");
+                self.dispatch(host, now, key);
+            }
+        }
+    }
+
+    /// Ends a request that is cancelled, or whose time is over.
+    pub(super) fn expire(&mut self, host: &mut impl Host, now: Duration, key: Key) {
+        let pending = &self.table[key];
+        if pending.is_cancelled() {
+            return drop(self.detach(key));
+        }
+        let has_leader = host.node().and_then(Node::leader).is_some();
+        let timed_out = |message| ServiceError::not_applied(ErrorKind::Timeout, message);
+        let error = match (pending.stage(), &pending.attempts) {
+            _ if pending.may_be_applied() => refusal::outcome_unknown(host),
+            (Stage::AwaitsRevision(_), _) => return self.resume(host, now, key),
+            (Stage::AwaitsAdmission { .. }, _) => {
+                refusal::not_admitted(host, "the write has waited too long for its turn")
+            }
+            (Stage::AwaitsLeader { .. }, _) => refusal::no_leader(host).with_outage(self.outage),
+            (_, Some(_)) if !has_leader => refusal::no_leader(host),
+            (Stage::AwaitsAttempt | Stage::AwaitsResult { .. }, Some(attempts)) => {
+                let unsent = "the request could not be forwarded to the leader in time";
+                attempts.last_error.clone().unwrap_or_else(|| timed_out(unsent))
+            }
+            _ => timed_out(match pending.request.operation.access() {
+                Access::Write => "the write could not be started in time, and was not applied",
+                _ => "the read could not be confirmed in time",
+            })
+            .with_server(refusal::server_state(host)),
+        };
+        self.end(host, key, Err(error));
+    }
+
+    /// Looks at every request, for the events that no queue reports.
+    fn scan(&mut self, host: &mut impl Host, now: Duration) {
+        self.next_scan = now + SCAN_INTERVAL;
+        let due = self.table.iter().filter_map(|(key, it)| Some((key, self.due(host, now, it)?)));
+        let due: BTreeMap<Key, Due> = due.collect();
+        for key in self.admission.queue.iter() {
+            let pending = &mut self.table[*key];
+            let is_old = now >= pending.arrived + SHARING_MAX;
+            pending
+                .proposal_mut()
+                .filter(|_| is_old)
+                .into_iter()
+                .for_each(Proposal::leave_shared_buffer);
+        }
+        self.admission.queue.extract(|key| due.contains_key(key));
+        for (key, due) in due {
+            match due {
+                Due::Resume => self.resume(host, now, key),
+                Due::Expire => self.expire(host, now, key),
+            }
+        }
+    }
+
+    pub(super) fn due(&self, host: &impl Host, now: Duration, pending: &Pending<R>) -> Option<Due> {
+        let Pending { request, arrived, .. } = pending;
+        match *pending.stage() {
+            _ if matches!(pending.origin, Origin::Ended) => None,
+            _ if now >= request.deadline => Some(Due::Expire),
+            Stage::Confirming | Stage::Replicating { .. } => None,
+            _ if pending.is_cancelled() => Some(Due::Expire),
+            Stage::AwaitsAdmission { refuse_at } => {
+                match now >= refuse_at.min(self.end_of_leader_wait(host, request.routing, *arrived))
+                {
+                    true => Some(Due::Expire),
+                    false => (!self.may_queue(host, request)).then_some(Due::Resume),
+                }
+            }
+            Stage::AwaitsResult { retry_at } => {
+                (now >= retry_at && pending.may_be_retried()).then_some(Due::Resume)
+            }
+            // Its lease may have been revoked.
+            Stage::AwaitsReset => Some(Due::Resume),
+            _ => None,
+        }
+    }
+
+    /// Serves the keep-alives that wait for a reset again, if a checkpoint command or the term has
+    /// ended.
+    fn retry_keep_alives(&mut self, host: &mut impl Host, now: Duration) {
+        let ended = host.lease_timers().map(|(_, timers)| timers.checkpoints_ended());
+        if std::mem::replace(&mut self.checkpoints_ended, ended) != ended || ended.is_none() {
+            for (_, key) in self.table.queues().reset.clone() {
+                self.resume(host, now, key);
+            }
+        }
+    }
+
+    /// The stage in which a request waits for a change of leadership.
+    #[cold]
+    pub(super) fn leader_wait(&self, host: &impl Host, pending: &Pending<R>) -> Stage {
+        let until = self.end_of_leader_wait(host, pending.request.routing, pending.arrived);
+        Stage::AwaitsLeader { until: until.min(pending.request.deadline) }
     }
 
     /// When a request learns that there is no leader, regardless of its deadline.
@@ -59,168 +221,4 @@ impl<R: Requester> Service<R> {
         };
         since.map_or(Duration::MAX, |since| since + self.options.election_timeout)
     }
-
-    /// Restarts the requests that wait for a leader.
-    pub(super) fn dispatch_waiting(&mut self, host: &mut impl Host, now: Duration) {
-        for (_, key) in std::mem::take(&mut self.waiting_for_leader) {
-            self.dispatch(host, now, key);
-        }
-    }
-
-    /// Responds to a wait for `revision` if it is over, and queues it otherwise.
-    pub(super) fn wait_for_revision(
-        &mut self,
-        host: &mut impl Host,
-        now: Duration,
-        key: usize,
-        revision: Revision,
-    ) {
-        let Some(deadline) = self.table.get(key).map(|it| it.request.deadline) else { return };
-        if let Err(error) = refusal::check_quarantine(host) {
-            return self.respond(host, now, key, Err(error));
-        }
-        let result = match (host.store(), self.check_serving(host)) {
-            (None, _) => Err(refusal::state_missing(host)),
-            (Some(store), Err(error)) if store.revision() < revision => Err(error),
-            (Some(store), _) if store.revision() < revision && now < deadline => {
-                if self.revision_deadlines.len() >= REVISION_WAITS_MAX {
-                    let message = format!(
-                        "too many requests are waiting for a revision (limit \
-                         {REVISION_WAITS_MAX}); retry later"
-                    );
-                    let error = ServiceError::not_applied(ErrorKind::Overloaded, message);
-                    return self.respond(host, now, key, Err(error));
-                }
-                self.waiting_for_revision.insert((revision, key));
-                self.revision_deadlines.insert((deadline, key));
-                return self.watching.on_wait(host, now);
-            }
-            (Some(store), _) => Ok(ResponseBody::View(self.view(store))),
-        };
-        self.respond(host, now, key, result);
-    }
-
-    fn end_revision_wait(&mut self, host: &mut impl Host, now: Duration, key: usize) {
-        let request = self.table.get(key).map(|pending| &pending.request);
-        let Some((deadline, &Operation::WaitForRevision(revision))) =
-            request.map(|request| (request.deadline, &request.operation))
-        else {
-            return;
-        };
-        self.waiting_for_revision.remove(&(revision, key));
-        self.revision_deadlines.remove(&(deadline, key));
-        self.wait_for_revision(host, now, key, revision);
-    }
-
-    /// Ends the waits that are over, and the requests whose deadline has passed. A server without a
-    /// replica takes no turns, and must call this itself.
-    pub fn end_waits(&mut self, host: &mut impl Host, now: Duration) {
-        self.admission.end_recheck(now);
-        while let Some(&(revision, key)) = self.waiting_for_revision.first()
-            && (host.store().map(Store::revision).is_none_or(|current| current >= revision)
-                || refusal::check_quarantine(host).is_err())
-        {
-            self.waiting_for_revision.pop_first();
-            self.end_revision_wait(host, now, key);
-        }
-        while let Some(&(deadline, key)) = self.revision_deadlines.first()
-            && deadline <= now
-        {
-            self.revision_deadlines.pop_first();
-            self.end_revision_wait(host, now, key);
-        }
-        while let Some(&(until, key)) = self.waiting_for_leader.first()
-            && until <= now
-        {
-            self.waiting_for_leader.pop_first();
-            let error = refusal::no_leader(host).with_outage(self.outage);
-            self.respond(host, now, key, Err(error));
-        }
-        self.end_value_checks(host, now);
-        self.dispatch_queued_writes(host, now);
-        if !self.waiting_for_reset.is_empty() {
-            self.retry_keep_alives(host, now);
-        }
-        if now >= self.next_deadline_scan {
-            self.next_deadline_scan = now + DEADLINE_SCAN_INTERVAL;
-            self.drop_cancelled_revision_waits();
-            self.expire_overdue(host, now);
-            self.expire_forwarded(host, now);
-            self.scan_queued(host, now);
-        }
-    }
-
-    /// Serves the keep-alives that wait for a reset again, if a checkpoint command or the term has
-    /// ended. The periodic scan finds those that were abandoned or whose lease was revoked.
-    fn retry_keep_alives(&mut self, host: &mut impl Host, now: Duration) {
-        let ended = host.lease_timers().map(|(_, timers)| timers.checkpoints_ended());
-        let is_unchanged = std::mem::replace(&mut self.checkpoints_ended, ended) == ended;
-        if is_unchanged && ended.is_some() && now < self.next_deadline_scan {
-            return;
-        }
-        for key in std::mem::take(&mut self.waiting_for_reset) {
-            match self.table.get(key).is_some_and(Pending::is_abandoned) {
-                true => drop(self.table.remove(key)),
-                false => self.serve_read(host, now, key),
-            }
-        }
-    }
-
-    /// When [`end_waits`](Self::end_waits) must be called at the latest.
-    #[must_use]
-    pub fn next_deadline(&self) -> Option<Duration> {
-        let waits = [self.waiting_for_leader.first(), self.revision_deadlines.first()];
-        let needs_scan = self.forwarder.bytes() + self.admission.bytes() > 0;
-        let scan = needs_scan.then_some(self.next_deadline_scan);
-        waits
-            .into_iter()
-            .flatten()
-            .map(|(at, _)| *at)
-            .chain(scan)
-            .chain(self.admission.recheck_at())
-            .min()
-    }
-
-    /// Rejects new requests from now on, and ends those that only wait.
-    pub fn begin_stop(&mut self, host: &mut impl Host, now: Duration) {
-        self.is_stopping = true;
-        self.scan_queued(host, now);
-        self.stop_forwarding(host);
-        self.dispatch_waiting(host, now);
-        self.dispatch_queued_writes(host, now);
-        for (_, key) in std::mem::take(&mut self.revision_deadlines) {
-            self.end_revision_wait(host, now, key);
-        }
-    }
-
-    fn drop_cancelled_revision_waits(&mut self) {
-        let table = &mut self.table;
-        self.revision_deadlines.retain(|(_, key)| {
-            !(table.get(*key).is_some_and(Pending::is_abandoned) && table.remove(*key).is_some())
-        });
-        self.waiting_for_revision.retain(|(_, key)| table.get(*key).is_some());
-    }
-
-    /// Responds to the requests that the replica has not completed in time.
-    fn expire_overdue(&mut self, host: &mut impl Host, now: Duration) {
-        let overdue = self.table.iter().filter(|(_, pending)| {
-            pending.request.deadline <= now && !matches!(pending.origin, Origin::Abandoned)
-        });
-        let overdue: Vec<usize> = overdue.map(|(key, _)| key).collect();
-        for key in overdue {
-            let Some(pending) = self.table.get_mut(key) else { continue };
-            let origin = std::mem::replace(&mut pending.origin, Origin::Abandoned);
-            let error = timed_out(host, pending.request.operation.effect_without_result());
-            self.respond_to(host, now, origin, Err(error));
-        }
-    }
-}
-
-pub(super) fn timed_out(host: &impl Host, effect: Effect) -> ServiceError {
-    let message = match effect {
-        Effect::Unknown => "the write was not committed in time; it may or may not be applied",
-        Effect::NotApplied => "the read could not be confirmed in time",
-    };
-    let error = ServiceError::not_applied(ErrorKind::Timeout, message).with_effect(effect);
-    error.with_server(refusal::server_state(host))
 }

@@ -492,7 +492,7 @@ impl Operation<'_> {
     }
 
     /// The bytes of keys and values in it.
-    fn payload_bytes(&self) -> usize {
+    pub(crate) fn payload_bytes(&self) -> usize {
         let of_condition = |condition: &Condition<'_>| match condition {
             Condition::Value(value) => value.len(),
             Condition::None | Condition::Absent | Condition::ModRevision(_) => 0,

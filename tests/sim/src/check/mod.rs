@@ -37,7 +37,7 @@ use std::fmt;
 use model::Mismatch;
 
 /// The names of all invariants.
-pub const INVARIANTS: [&str; 102] = [
+pub const INVARIANTS: [&str; 103] = [
     "a checkpoint keeps the TTL",
     "a command has the model's verdict",
     "a contender gets its lock",
@@ -125,6 +125,7 @@ pub const INVARIANTS: [&str; 102] = [
     "one vote per term",
     "only keys fill the quota",
     "progress is not ahead of an event",
+    "requests keep their stages",
     "service",
     "state machine safety",
     "the last configuration counts",

@@ -171,6 +171,7 @@ impl Process {
         let (mut completions, events) = (host.driver.take_completions(), host.driver.take_events());
         completions.retain(|completion| !host.maintenance.on_completion(completion, now));
         self.service.after_turn(host, now, &events, completions);
+        assert_eq!(self.service.check_invariants(), Ok(()));
         self.service.take_responses().collect()
     }
 }

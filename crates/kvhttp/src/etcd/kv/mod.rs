@@ -71,14 +71,18 @@ async fn range_stream(
     Ok(stream::iter(range(call, request).await?.into_stream_chunks().map(Ok)))
 }
 
-async fn put(call: Call, put: PutRequest) -> Result<KvReply, Status> {
+/// The request may be a part of a read buffer, so it is dropped or copied before any wait.
+async fn put(call: Call, mut put: PutRequest) -> Result<KvReply, Status> {
     request::check_put(&put)?;
     let is_large = put.encoded_len() > HttpConfig::DEFAULT_REQUEST_BYTES;
     if put.lease != 0 || put.prev_kv || put.ignore_value || put.ignore_lease || is_large {
+        (put.key, put.value) = (put.key.to_vec().into(), put.value.to_vec().into());
         return Box::pin(single_operation(call, Op::RequestPut(put))).await;
     }
     let operation = Operation::Set { key: &put.key, value: &put.value, condition: Condition::None };
-    let response = call.write_key(operation).await?;
+    let written = call.write_key(operation);
+    drop(put);
+    let response = written.await?;
     let ResponseBody::Written(_, Ok(WriteOutcome::Put(revision, _))) = response.body else {
         return Err(not_applied(&response));
     };

@@ -73,7 +73,7 @@ pub(super) fn decode(
             return Err(ServiceError::not_applied(ErrorKind::Invalid, message));
         }
         let proposal = Proposal::new(commands.keep(&frame.body, command), limits)?;
-        let query = Query::Write(proposal.command().clone());
+        let query = Query::Write(proposal.share_command());
         let operation = Operation::Propose(proposal);
         if operation.level() > client_level {
             let message = "this command needs a later version of the protocol";

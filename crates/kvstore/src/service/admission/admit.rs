@@ -2,55 +2,53 @@
 
 use std::time::Duration;
 
-use bytes::Bytes;
 use raft::node::RoleName;
 
-use super::fair_queue::{FairQueue, Front, Owner};
-use super::state::{Admission, Queued};
-use crate::service::error::{ErrorKind, ServiceError};
+use super::fair_queue::{Front, Owner};
+use super::state::Admission;
 use crate::service::host::Host;
 use crate::service::refusal;
 use crate::service::request::{Operation, Request, Requester, Routing};
+use crate::service::stage::Stage;
 use crate::service::state::Service;
+use crate::service::table::Key;
+use crate::service::waiting::Due;
 
 /// A write is refused this long before its deadline, in addition to the time that it would take.
 /// This exceeds the interval of the scan that finds such writes.
 const DEADLINE_MARGIN: Duration = Duration::from_millis(150);
 
-/// A command that has waited for this many scans is copied out of the buffer that it shares.
-const COPY_AFTER_SCANS: u32 = 10;
+/// What a call of an HTTP front end takes besides its command.
+const CALL_BYTES: u64 = 4 << 10;
 
 impl<R: Requester> Service<R> {
     /// The number of writes that wait for admission.
     #[must_use]
     pub fn queued_writes(&self) -> u64 {
-        self.admission.count
+        self.table.queues().unadmitted_writes
     }
 
-    /// Starts a write, or queues it.
+    /// Whether a new request is a write that must wait for its turn.
     #[inline]
-    pub(in crate::service) fn submit_write(
+    pub(in crate::service) fn must_await_admission(
         &mut self,
-        host: &mut impl Host,
+        host: &impl Host,
         now: Duration,
-        requester: R,
-        request: Request,
-    ) {
-        let front = Front { cost: request.operation.bytes(), is_light: false };
-        let is_free = self.admission.count == 0 && self.has_room(host, now, front);
-        if !is_free
-            && self.may_queue(host, &request)
-            && now < self.end_of_leader_wait(host, request.routing, now)
-        {
-            return self.enqueue(host, now, requester, request);
+        request: &Request,
+    ) -> bool {
+        if !matches!(request.operation, Operation::Propose(_)) {
+            return false;
         }
-        self.admission.window.on_admitted(front.cost);
-        self.start(host, now, requester, request);
+        let front = Front { cost: request.operation.bytes(), is_light: false };
+        let is_free = self.queued_writes() == 0 && self.has_room(host, now, front);
+        !is_free
+            && self.may_queue(host, request)
+            && now < self.end_of_leader_wait(host, request.routing, now)
     }
 
     /// A request that is only redirected or refused must get that response at once. One that would
     /// wait for an election stays here, or all of them would enter the log together.
-    fn may_queue(&self, host: &impl Host, request: &Request) -> bool {
+    pub(in crate::service) fn may_queue(&self, host: &impl Host, request: &Request) -> bool {
         let is_for_this_server = match (request.routing, host.node()) {
             (Routing::Forward, _) => true,
             (_, Some(node)) if node.role() == RoleName::Leader => true,
@@ -62,20 +60,9 @@ impl<R: Requester> Service<R> {
             && !self.is_stopping
     }
 
-    fn must_refuse(&self, host: &impl Host, now: Duration, queued: &Queued<R>) -> bool {
-        now >= queued.refuse_at
-            || queued.requester.is_cancelled()
-            || now >= self.end_of_leader_wait(host, queued.request.routing, queued.arrived)
-    }
-
-    #[inline]
-    fn writes_in_flight(&self) -> u64 {
-        self.table.write_bytes() + self.forwarder.write_bytes()
-    }
-
     #[inline]
     fn has_room(&mut self, host: &impl Host, now: Duration, front: Front) -> bool {
-        let in_flight = self.writes_in_flight();
+        let in_flight = self.table.queues().admitted_bytes;
         let Admission { window, backlog, .. } = &mut self.admission;
         // A light client need not wait for the large write that has filled the window.
         let excess = if front.is_light { 2 * window.bytes_min() } else { 0 };
@@ -88,22 +75,33 @@ impl<R: Requester> Service<R> {
         })
     }
 
+    /// Queues a running write. If the queue is then too large, it refuses the newest writes of the
+    /// heaviest clients.
     #[inline(never)]
-    fn enqueue(&mut self, host: &mut impl Host, now: Duration, requester: R, request: Request) {
-        let user = host.store().and_then(|store| store.auth().name_of(&request.caller));
-        let owner = Owner { user: user.unwrap_or_default(), connection: request.connection };
-        let admission = &mut self.admission;
-        let margin = DEADLINE_MARGIN + 2 * admission.window.latency_target();
-        let refuse_at = request.deadline - margin.min(request.deadline.saturating_sub(now) / 4);
-        admission.count += 1;
-        admission.calls += u64::from(request.routing == Routing::Forward);
-        let cost = request.operation.bytes();
-        let queued = Queued { requester, request, arrived: now, refuse_at, scans: 0 };
-        admission.queue.push(owner, cost, queued);
-        if admission.memory_bytes() > self.options.admission.queued_bytes_max {
+    pub(in crate::service) fn await_admission(
+        &mut self,
+        host: &mut impl Host,
+        now: Duration,
+        key: Key,
+    ) {
+        let (pending, Admission { queue, window, .. }) = (&self.table[key], &mut self.admission);
+        let Request { caller, connection, deadline, .. } = &pending.request;
+        let user = host.store().and_then(|store| store.auth().name_of(caller));
+        let margin = DEADLINE_MARGIN + 2 * window.latency_target();
+        let refuse_at = *deadline - margin.min(deadline.saturating_sub(now) / 4);
+        let owner = Owner { user: user.unwrap_or_default(), connection: *connection };
+        queue.push(owner, pending.bytes(), key);
+        self.table.set_stage(key, Stage::AwaitsAdmission { refuse_at });
+
+        let memory_bytes = queue.cost() + self.table.queues().unadmitted_calls * CALL_BYTES;
+        if memory_bytes > self.options.admission.queued_bytes_max {
             // Finding the heaviest client takes a search, so it refuses several writes at once.
-            for queued in admission.queue.shed(admission.bytes() / 32 * 31) {
-                self.refuse(host, queued, "this client has the most writes waiting");
+            for key in queue.shed(queue.cost() / 32 * 31) {
+                let error = refusal::not_admitted(host, "this client has the most writes waiting");
+                match self.table[key].is_cancelled() {
+                    true => drop(self.detach(key)),
+                    false => self.end(host, key, Err(error)),
+                }
             }
         }
     }
@@ -111,62 +109,22 @@ impl<R: Requester> Service<R> {
     /// Starts as many queued writes as there is room for.
     #[inline]
     pub(in crate::service) fn admit_queued(&mut self, host: &mut impl Host, now: Duration) {
-        self.admission.window.update(now, self.writes_in_flight());
-        if self.admission.count > 0 {
-            self.release_while_room(host, now);
+        self.admission.window.update(now, self.table.queues().admitted_bytes);
+        if self.queued_writes() > 0 {
+            self.admit_while_room(host, now);
         }
     }
 
     #[inline(never)]
-    fn release_while_room(&mut self, host: &mut impl Host, now: Duration) {
-        while self.admission.count > 0
-            && self.admission.queue.front().is_some_and(|front| self.has_room(host, now, front))
-            && let Some(queued) = self.admission.queue.pop()
+    fn admit_while_room(&mut self, host: &mut impl Host, now: Duration) {
+        while self.admission.queue.front().is_some_and(|front| self.has_room(host, now, front))
+            && let Some(key) = self.admission.queue.pop()
         {
-            self.release(host, now, queued);
-        }
-        self.admission.window.update(now, self.writes_in_flight());
-    }
-
-    /// Ends the waits of the writes that are cancelled, near their deadline, or no longer this
-    /// server's to queue.
-    pub(in crate::service) fn scan_queued(&mut self, host: &mut impl Host, now: Duration) {
-        if !self.admission.queue.has_flows() {
-            return;
-        }
-        let mut queue = std::mem::replace(&mut self.admission.queue, FairQueue::new());
-        let ended = queue.extract(|queued| {
-            let Queued { request, scans, .. } = queued;
-            *scans += 1;
-            if let (COPY_AFTER_SCANS, Operation::Propose(it)) = (*scans, &mut request.operation) {
-                it.command = Bytes::copy_from_slice(&it.command);
+            match self.due(host, now, &self.table[key]) {
+                Some(Due::Expire) => self.expire(host, now, key),
+                Some(Due::Resume) | None => self.resume(host, now, key),
             }
-            self.must_refuse(host, now, queued) || !self.may_queue(host, &queued.request)
-        });
-        self.admission.queue = queue;
-        ended.into_iter().for_each(|queued| self.release(host, now, queued));
-    }
-
-    fn release(&mut self, host: &mut impl Host, now: Duration, queued: Queued<R>) {
-        if self.must_refuse(host, now, &queued) {
-            return self.refuse(host, queued, "the write has waited too long for its turn");
         }
-        self.admission.on_removed(&queued);
-        self.admission.window.on_admitted(queued.request.operation.bytes());
-        self.start(host, now, queued.requester, queued.request);
-    }
-
-    #[cold]
-    fn refuse(&mut self, host: &impl Host, queued: Queued<R>, reason: &str) {
-        self.admission.on_removed(&queued);
-        let error = match host.node().and_then(|node| node.leader()) {
-            _ if queued.requester.is_cancelled() => return,
-            None => refusal::no_leader(host),
-            Some(_) => ServiceError::not_applied(
-                ErrorKind::Overloaded,
-                format!("the server is overloaded, and {reason}; retry later, or send less"),
-            ),
-        };
-        self.respond_locally(host, queued.requester, Err(error));
+        self.admission.window.update(now, self.table.queues().admitted_bytes);
     }
 }

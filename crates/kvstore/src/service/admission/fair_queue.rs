@@ -27,7 +27,7 @@ pub(super) struct Front {
 }
 
 #[derive(Debug)]
-pub(super) struct FairQueue<T> {
+pub(in crate::service) struct FairQueue<T> {
     users: Level<Arc<str>, Level<u32, Items<T>>>,
 }
 
@@ -158,11 +158,6 @@ impl<T> FairQueue<T> {
         self.users.cost
     }
 
-    /// Whether it has items, or remembers what a flow has used.
-    pub(super) fn has_flows(&self) -> bool {
-        !self.users.flows.is_empty()
-    }
-
     /// Adds an item whose cost is above zero.
     pub(super) fn push(&mut self, Owner { user, connection }: Owner, cost: u64, item: T) {
         self.users.change(&user, 0, |connections| {
@@ -181,14 +176,17 @@ impl<T> FairQueue<T> {
         self.users.serve(|connections| connections.serve(|queue| queue.take(VecDeque::pop_front)))
     }
 
-    pub(super) fn iter(&self) -> impl Iterator<Item = &T> {
+    pub(in crate::service) fn iter(&self) -> impl Iterator<Item = &T> {
         let connections = self.users.flows.values().flat_map(|user| user.queue.flows.values());
         connections.flat_map(|flow| flow.queue.items.iter().map(|(_, item)| item))
     }
 
     /// Removes the items for which `has_ended` returns true. If no item remains, it also forgets
     /// what the flows have used.
-    pub(super) fn extract(&mut self, mut has_ended: impl FnMut(&mut T) -> bool) -> Vec<T> {
+    pub(in crate::service) fn extract(
+        &mut self,
+        mut has_ended: impl FnMut(&mut T) -> bool,
+    ) -> Vec<T> {
         let mut ended = Vec::new();
         self.users.change_all(|connections| {
             connections.change_all(|queue| {

@@ -11,7 +11,7 @@ use std::time::Duration;
 const DELAY_TARGET_US: u64 = 15_000;
 
 #[derive(Debug)]
-pub(super) struct Window {
+pub(in crate::service) struct Window {
     bytes: u64,
     bounds: RangeInclusive<u64>,
     /// The latency that a smaller window would not reduce, such as that of the disk or the network.
@@ -52,7 +52,7 @@ impl Window {
     }
 
     #[inline]
-    pub(super) fn on_admitted(&mut self, bytes: u64) {
+    pub(in crate::service) fn on_admitted(&mut self, bytes: u64) {
         self.admitted += bytes;
     }
 

@@ -1,200 +1,258 @@
-//! The side of the server that forwards: it sends attempts, and decides when a request has ended.
+//! The side of the server that forwards: it makes attempts, and decides when a request has ended.
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use raft::node::{Index, Member, Node};
+use raft::node::{Index, Member};
 
-use super::forwarder::{Forwarded, message_for};
+use super::attempts::Attempts;
 use super::leader::check_member;
-use super::message::Attempt;
+use super::message::{Attempt, ForwardMessage, ForwardedOperation};
 use crate::service::error::{Effect, ErrorKind, ServiceError};
-use crate::service::host::{Host, SendError, current_leader};
-use crate::service::refusal;
+use crate::service::host::{Host, current_leader};
 use crate::service::request::{Operation, Request, Requester};
 use crate::service::response::ResponseBody;
+use crate::service::stage::Stage;
 use crate::service::state::Service;
-use crate::service::table::Origin;
-use crate::service::waiting::timed_out;
+use crate::service::table::{Key, Pending};
+use crate::service::{lease, refusal};
 use crate::store::command::has_session;
 use crate::store::{Refusal, SessionTag, View, WriteError, WriteResult};
 
+/// The wait for a result doubles with each attempt that gets none, at most this many times.
+const BACKOFF_DOUBLINGS_MAX: usize = 3;
+
 impl<R: Requester> Service<R> {
-    pub(in crate::service) fn begin_forwarding(
-        &mut self,
-        host: &impl Host,
-        requester: R,
-        request: Request,
-    ) {
-        match self.check_forwardable(host, &request.operation) {
-            Ok(()) => self.forwarder.insert(requester, request),
-            Err(error) => self.respond_locally(host, requester, Err(error)),
+    /// Queues the first attempt of a running request, or refuses the request.
+    pub(in crate::service) fn begin_forwarding(&mut self, host: &mut impl Host, key: Key) {
+        if let Err(error) = self.check_forwardable(host, key) {
+            return self.end(host, key, Err(error));
         }
+        self.table[key].attempts = Some(Attempts::default());
+        self.table.set_stage(key, Stage::AwaitsAttempt);
     }
 
-    fn check_forwardable(
-        &self,
-        host: &impl Host,
-        operation: &Operation,
-    ) -> Result<(), ServiceError> {
-        if matches!(operation, Operation::Propose(proposal) if has_session(&proposal.command)) {
+    fn check_forwardable(&self, host: &impl Host, key: Key) -> Result<(), ServiceError> {
+        let pending = &self.table[key];
+        if pending.proposal().is_some_and(|proposal| has_session(proposal.command())) {
             let message = "a command that is forwarded must not have a session of its own";
             return Err(ServiceError::not_applied(ErrorKind::Invalid, message));
         }
         self.check_serving(host)?;
-        refusal::check_quarantine_for(host, operation)?;
-        self.check_memory(operation.bytes())?;
+        refusal::check_quarantine_for(host, &pending.request.operation)?;
+        self.check_memory(key)?;
         refusal::awaiting_snapshot(host).map_or(Ok(()), Err)
     }
 
-    /// Sends the queued requests to the leader, as far as the connection and the sessions allow.
-    pub(in crate::service) fn send_forwarded(&mut self, host: &mut impl Host, now: Duration) {
+    /// Makes the queued attempts, as far as the connection to the leader and the sessions allow.
+    pub(in crate::service) fn make_attempts(&mut self, host: &mut impl Host, now: Duration) {
         let Some(machine) = host.machine_mut() else { return };
-        machine.observe_sessions(self.forwarder.nonces());
+        machine.observe_sessions(self.forwarder.sessions.nonces());
         let Some((me, Some(leader))) = host.node().map(|it| (it.me(), current_leader(it))) else {
             return;
         };
-        while let Some((id, forwarded)) = self.forwarder.front() {
-            if forwarded.requester.is_cancelled() || forwarded.request.deadline <= now {
-                self.expire(host, id);
+        while let Some(&(_, _, key)) = self.table.queues().attempt.first() {
+            let pending = &mut self.table[key];
+            if pending.is_cancelled() || pending.request.deadline <= now {
+                self.expire(host, now, key);
                 continue;
             }
-            let prepared = host.store().and_then(|store| self.forwarder.prepare(id, store));
-            let Some((attempt, request)) = prepared else { return };
-            if leader == me {
-                self.forwarder.on_sent(leader, now);
-                match check_member(host, me) {
-                    Ok(()) => self.admit(host, now, Origin::Own(attempt), request),
-                    Err(error) => self.on_attempt_failed(host, now, (me, attempt), error),
+            if let Some(proposal) = pending.proposal_mut()
+                && proposal.session.is_none()
+            {
+                proposal.session =
+                    host.store().and_then(|it| self.forwarder.sessions.open(key, it));
+                if proposal.session.is_none() {
+                    return;
                 }
-                continue;
             }
-            let Some(message) = message_for(attempt, request, now) else { return };
-            let sent = host.send(leader, &message);
-            if sent == Err(SendError::NotNow) {
+            if leader == me {
+                self.make_own_attempt(host, now, key, me);
+            } else if !self.send_attempt(host, now, key, leader) {
                 return;
             }
-            self.forwarder.on_sent(leader, now);
         }
     }
 
-    /// An attempt that this server has admitted itself has ended.
-    pub(in crate::service) fn on_own_attempt_ended(
+    /// This server leads, so the request itself passes through the checks and the replica.
+    fn make_own_attempt(&mut self, host: &mut impl Host, now: Duration, key: Key, me: Member) {
+        self.table.set_stage(key, Stage::Running);
+        let pending = &mut self.table[key];
+        attempts_of(pending).latest += 1;
+        if let Some(proposal) = pending.proposal_mut() {
+            proposal.checked_values = None;
+        }
+        if let Err(error) = check_member(host, me) {
+            return self.on_own_attempt_failed(host, now, key, error);
+        }
+        lease::renew_on_arrival(host, &pending.request, now);
+        self.dispatch(host, now, key);
+    }
+
+    /// Returns false if the connection has no room for the attempt.
+    fn send_attempt(&mut self, host: &mut impl Host, now: Duration, key: Key, to: Member) -> bool {
+        let pending = &mut self.table[key];
+        let attempt =
+            Attempt { request: pending.serial(), number: attempts_of(pending).latest + 1 };
+        let message = message_for(attempt, &mut pending.request, now);
+        assert!(
+            message.is_some(),
+            "only writes, lease requests and numbered changes are forwarded"
+        );
+        if message.is_none_or(|message| host.send(to, &message).is_err()) {
+            return false;
+        }
+        let attempts = attempts_of(pending);
+        let backoff = 1 << attempts.undecided.len().min(BACKOFF_DOUBLINGS_MAX);
+        attempts.latest = attempt.number;
+        attempts.undecided.push((attempt.number, to));
+        self.forwarder.sent.insert(attempt.request, key);
+        self.await_result(key, now + self.options.election_timeout * backoff);
+        true
+    }
+
+    fn await_result(&mut self, key: Key, retry_at: Duration) {
+        self.table.set_stage(key, Stage::Running);
+        self.table.set_stage(key, Stage::AwaitsResult { retry_at });
+    }
+
+    /// The attempt that this server has made as the leader has ended with an error.
+    pub(in crate::service) fn on_own_attempt_failed(
         &mut self,
-        host: &impl Host,
+        host: &mut impl Host,
         now: Duration,
-        attempt: Attempt,
-        result: Result<ResponseBody, ServiceError>,
+        key: Key,
+        error: ServiceError,
     ) {
-        let Some(me) = host.node().map(Node::me) else { return };
-        match result {
-            Ok(body) => self.on_result(host, (me, attempt), body),
-            Err(error) => self.on_attempt_failed(host, now, (me, attempt), error),
+        let (me, leader) = host.node().map(|it| (it.me(), current_leader(it))).unzip();
+        let attempts = attempts_of(&mut self.table[key]);
+        if error.effect == Effect::Unknown {
+            attempts.undecided.extend(me.map(|me| (attempts.latest, me)));
+        }
+        if self.survives_failure(host, key, error) {
+            match leader.flatten() == me {
+                true => self.await_result(key, now),
+                false => self.wait(host, key, Stage::AwaitsAttempt),
+            }
         }
     }
 
     /// The member to which an attempt was sent reports an error.
     pub(super) fn on_attempt_failed(
         &mut self,
-        host: &impl Host,
+        host: &mut impl Host,
         now: Duration,
         (from, attempt): (Member, Attempt),
         error: ServiceError,
     ) {
-        let Some(forwarded) = self.forwarder.sent_to(from, attempt) else { return };
+        let Some(key) = self.forwarder.request_of(&self.table, from, attempt) else { return };
+        let attempts = attempts_of(&mut self.table[key]);
         if error.effect == Effect::NotApplied {
-            forwarded.undecided.retain(|(number, _)| *number != attempt.number);
+            attempts.undecided.retain(|(number, _)| *number != attempt.number);
         }
-        // An earlier attempt may still be applied, whatever the leader says about this one.
-        if forwarded.may_be_retried() && (is_transient(error.kind) || forwarded.may_be_applied()) {
-            return forwarded.on_failed(attempt, error, now);
+        let is_latest = attempt.number == attempts.latest;
+        if self.survives_failure(host, key, error)
+            && is_latest
+            && matches!(self.table[key].stage(), Stage::AwaitsResult { .. })
+        {
+            self.await_result(key, now);
         }
-        self.finish(host, attempt.request, Err(error));
+    }
+
+    /// Returns whether a request continues after one of its attempts has failed, and ends it
+    /// otherwise. Another attempt may still be applied, whatever the error says about this one.
+    fn survives_failure(&mut self, host: &mut impl Host, key: Key, error: ServiceError) -> bool {
+        let pending = &mut self.table[key];
+        let continues =
+            pending.may_be_retried() && (is_transient(error.kind) || pending.may_be_applied());
+        match continues {
+            true => attempts_of(pending).last_error = Some(error),
+            false => self.end(host, key, Err(error)),
+        }
+        continues
     }
 
     /// The leader reports the result of a request that is not a command.
     pub(super) fn on_result(
         &mut self,
-        host: &impl Host,
+        host: &mut impl Host,
         (from, attempt): (Member, Attempt),
         result: ResponseBody,
     ) {
-        if self.forwarder.sent_to(from, attempt).is_some_and(|it| it.session().is_none()) {
-            self.finish(host, attempt.request, Ok(result));
+        let key = self.forwarder.request_of(&self.table, from, attempt);
+        if let Some(key) = key.filter(|key| self.table[*key].proposal().is_none()) {
+            self.end(host, key, Ok(result));
         }
     }
 
-    /// This server has applied an entry of one of its own sessions.
-    pub(in crate::service) fn on_own_apply(
+    /// This server has applied an entry of one of its own sessions. If its write is still in flight,
+    /// the entry is one of the undecided attempts.
+    pub(in crate::service) fn on_session_entry_applied(
         &mut self,
-        host: &impl Host,
+        host: &mut impl Host,
         tag: SessionTag,
+        applied: (Index, WriteResult),
+        pinned: &[Arc<View>],
+    ) {
+        let Some(key) = self.forwarder.sessions.request_of(tag) else { return };
+        let pending = &mut self.table[key];
+        let own = usize::from(pending.stage().is_with_replica());
+        let other_attempts = attempts_of(pending).undecided.len().saturating_sub(1) + own;
+        self.on_attempt_applied(host, (key, other_attempts), applied, pinned);
+    }
+
+    /// This server has applied one attempt of a forwarded write.
+    pub(in crate::service) fn on_attempt_applied(
+        &mut self,
+        host: &mut impl Host,
+        (key, other_attempts): (Key, usize),
         (index, applied): (Index, WriteResult),
         pinned: &[Arc<View>],
     ) {
-        let Some((id, _)) = self.forwarder.find(tag) else { return };
-        let Some(forwarded) = self.forwarder.remove(id) else { return };
-        let Forwarded { requester, request, undecided, .. } = forwarded;
         // A wrong state may refuse a session that the other members have accepted.
         let refused = session_refusal(applied).filter(|_| refusal::check_quarantine(host).is_ok());
-        let result = match refused {
-            None => {
-                let Operation::Propose(proposal) = request.operation else { return };
-                self.result_of(host, proposal.command, (index, applied), pinned)
-                    .and_then(with_results)
-            }
-            Some(refusal) => {
-                self.forwarder.retire_session(tag);
-                // If this entry is the only attempt, the write can start again in a new session.
-                if undecided.len() == 1 {
-                    return self.forwarder.insert(requester, request);
-                }
-                let message = format!("the write may or may not have been applied: {refusal}");
-                Err(ServiceError::unknown(ErrorKind::Timeout, message))
-            }
+        let Some(refusal) = refused else {
+            let result = self.result_of(host, key, (index, applied), pinned);
+            return self.end(host, key, result.and_then(with_results));
         };
-        self.respond_locally(host, requester, result);
-    }
-
-    /// Ends the requests that are cancelled or overdue, and queues the retries that are due.
-    pub(in crate::service) fn expire_forwarded(&mut self, host: &impl Host, now: Duration) {
-        let has_ended =
-            |it: &Forwarded<R>| it.request.deadline <= now || it.requester.is_cancelled();
-        let ended = self.forwarder.iter().filter(|(_, forwarded)| has_ended(forwarded));
-        for id in ended.map(|(id, _)| id).collect::<Vec<u64>>() {
-            self.expire(host, id);
+        let session = self.table[key].proposal().and_then(|proposal| proposal.session);
+        session.into_iter().for_each(|tag| self.forwarder.sessions.retire(tag.session));
+        if other_attempts > 0 {
+            let message = format!("the write may or may not have been applied: {refusal}");
+            return self.end(host, key, Err(ServiceError::unknown(ErrorKind::Timeout, message)));
         }
-        self.forwarder.retry_due(now);
+        // The only attempt was refused, so the write can start again in a new session.
+        self.table.set_stage(key, Stage::Running);
+        let pending = &mut self.table[key];
+        self.forwarder.forget(pending);
+        pending.proposal_mut().into_iter().for_each(|proposal| proposal.leave_session());
+        pending.attempts = Some(Attempts::default());
+        self.table.renumber(key);
+        self.table.set_stage(key, Stage::AwaitsAttempt);
     }
+}
 
-    /// Ends the requests that can have had no effect so far, because this server is shutting down.
-    pub(in crate::service) fn stop_forwarding(&mut self, host: &impl Host) {
-        let harmless = self.forwarder.iter().filter(|(_, it)| !it.may_be_applied());
-        for id in harmless.map(|(id, _)| id).collect::<Vec<u64>>() {
-            self.finish(host, id, Err(ServiceError::shutting_down()));
-        }
-    }
+fn attempts_of<R>(pending: &mut Pending<R>) -> &mut Attempts {
+    assert!(pending.attempts.is_some(), "only a forwarded request has attempts");
+    pending.attempts.get_or_insert_default()
+}
 
-    fn expire(&mut self, host: &impl Host, id: u64) {
-        let Some(forwarded) = self.forwarder.remove(id) else { return };
-        let error = match &forwarded.last_error {
-            _ if forwarded.requester.is_cancelled() => return,
-            _ if forwarded.may_be_applied() => timed_out(host, Effect::Unknown),
-            _ if host.node().and_then(Node::leader).is_none() => refusal::no_leader(host),
-            Some(error) => error.clone(),
-            None => {
-                let message = "the request could not be forwarded to the leader in time";
-                ServiceError::not_applied(ErrorKind::Timeout, message)
+/// The message that carries an attempt to another member.
+fn message_for(attempt: Attempt, request: &mut Request, now: Duration) -> Option<ForwardMessage> {
+    let operation = match &mut request.operation {
+        Operation::Propose(proposal) => {
+            let command = proposal.assemble(None);
+            match proposal.reads() {
+                [] => ForwardedOperation::Write(command),
+                reads => ForwardedOperation::WriteAndRead(command, reads.into()),
             }
-        };
-        self.respond_locally(host, forwarded.requester, Err(error));
-    }
-
-    fn finish(&mut self, host: &impl Host, id: u64, result: Result<ResponseBody, ServiceError>) {
-        if let Some(forwarded) = self.forwarder.remove(id) {
-            self.respond_locally(host, forwarded.requester, result);
         }
-    }
+        Operation::Lease(subject) => ForwardedOperation::Lease((**subject).clone()),
+        other => ForwardedOperation::Members(other.numbered_change()?.clone()),
+    };
+    let timeout_ms = request.deadline.saturating_sub(now).as_millis();
+    let timeout_ms = u32::try_from(timeout_ms).unwrap_or(u32::MAX);
+    Some(ForwardMessage::Request { attempt, caller: request.caller.clone(), timeout_ms, operation })
 }
 
 /// Whether a later attempt can succeed without any action of the client or an operator.

@@ -8,10 +8,9 @@ use raft::node::{Index, Member};
 use super::message::{Attempt, ForwardMessage, ForwardedOperation};
 use crate::service::error::ServiceError;
 use crate::service::host::Host;
+use crate::service::proposal::Proposal;
 use crate::service::refusal;
-use crate::service::request::{
-    Admin, Operation, Proposal, Request, Requester, Routing, TIMEOUT_MAX,
-};
+use crate::service::request::{Admin, Operation, Request, Requester, Routing, TIMEOUT_MAX};
 use crate::service::response::ResponseBody;
 use crate::service::state::Service;
 use crate::service::table::Origin;
@@ -31,16 +30,17 @@ impl<R: Requester> Service<R> {
     ) {
         match message {
             ForwardMessage::Request { attempt, caller, timeout_ms, operation } => {
-                let origin = Origin::Forwarded(Box::new((from, attempt)));
-                let deadline = now + Duration::from_millis(timeout_ms.into()).min(TIMEOUT_MAX);
                 match self.check_forwarded(host, from, operation) {
                     Ok(operation) => {
-                        let routing = Routing::LeaderOnly;
+                        let timeout = Duration::from_millis(timeout_ms.into()).min(TIMEOUT_MAX);
+                        let (deadline, routing) = (now + timeout, Routing::LeaderOnly);
                         let request =
                             Request { caller, connection: 0, deadline, routing, operation };
-                        self.admit(host, now, origin, request);
+                        let origin = Origin::Member(Box::new((from, attempt)));
+                        let key = self.table.insert(origin, request, now);
+                        self.start(host, now, key);
                     }
-                    Err(error) => self.respond_to(host, now, origin, Err(error)),
+                    Err(error) => respond_to_member(host, (from, attempt), Err(error)),
                 }
             }
             ForwardMessage::Failed(attempt, error) => {

@@ -10,9 +10,11 @@
 //!
 //! A write fails as "not applied" only if the leader has said so of every attempt.
 //!
-//! The writes of a leader's own clients also get a session, so that they survive an election. The
-//! leader admits these attempts directly: it builds no message, and does not validate them again.
+//! The writes of a leader's own clients also get a session, so that they survive an election. For
+//! such an attempt, the request itself passes through the checks and the replica: there is no
+//! message, no second entry in the table, and no second validation.
 
+pub(super) mod attempts;
 mod follower;
 pub(super) mod forwarder;
 pub(super) mod leader;

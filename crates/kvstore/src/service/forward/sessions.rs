@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 
+use crate::service::table::Key;
 use crate::store::{SessionId, SessionTag, Store};
 
 /// Each session allows a window of open writes, so this bounds the forwarded writes in flight.
@@ -16,12 +17,12 @@ struct Session {
 
 /// Invariant: a session and a sequence number are handed out only once.
 #[derive(Debug)]
-pub(super) struct SessionPool {
+pub(in crate::service) struct SessionPool {
     /// The session in slot `n` has the nonce `first_nonce + n`.
     first_nonce: u64,
     slots: [Option<Session>; SESSIONS_MAX],
     /// The request of each write that has not ended. Its session may have left the pool.
-    open: BTreeMap<(SessionId, u64), u64>,
+    open: BTreeMap<(SessionId, u64), Key>,
 }
 
 impl SessionPool {
@@ -35,7 +36,7 @@ impl SessionPool {
     }
 
     /// Gives a request the next sequence number of the first session whose window has room.
-    pub(super) fn open(&mut self, request: u64, store: &Store) -> Option<SessionTag> {
+    pub(super) fn open(&mut self, request: Key, store: &Store) -> Option<SessionTag> {
         let window = store.limits().sessions.session_window_max;
         for (slot, nonce) in self.slots.iter_mut().zip(self.first_nonce..) {
             // The store has applied the expiry of the slot's previous session, so `start` is above
@@ -56,8 +57,13 @@ impl SessionPool {
     }
 
     /// The request that has this session and sequence number, unless it has ended.
-    pub(super) fn request_of(&self, tag: SessionTag) -> Option<u64> {
+    pub(super) fn request_of(&self, tag: SessionTag) -> Option<Key> {
         self.open.get(&(tag.session, tag.sequence)).copied()
+    }
+
+    /// The writes that have a sequence number.
+    pub(in crate::service) fn open_writes(&self) -> &BTreeMap<(SessionId, u64), Key> {
+        &self.open
     }
 
     /// A write has ended, and will not be sent again.

@@ -6,7 +6,8 @@
 //! committed, the proposal happened. If another entry is committed at its index, it never will
 //! (state machine safety). Neither will any that was proposed behind it in the same term: a log
 //! that holds one of those holds all before it (log matching), and no leader's log lacks a
-//! committed entry.
+//! committed entry. Nor will one that follows a committed entry of a later term, because the terms
+//! in a log never decrease.
 //!
 //! A client is better served by an early *unknown* than by a late answer, since it may ask another
 //! server again under the same name. So a server that lost its quorum reports *unknown* at once.
@@ -95,7 +96,7 @@ impl Node {
             let next = Index(range.first.0 + count);
             let committed = range.ended(range.first, next.previous(), ProposalOutcome::Committed);
             self.ended.extend(committed);
-            if next <= range.last.min(to) {
+            if next <= to || self.log.term(to) > Some(range.term) {
                 self.ended.extend(range.ended(next, range.last, ProposalOutcome::Superseded));
             } else if next <= range.last {
                 left.push_back(ProposalRange { first: next, ..range });
