@@ -228,6 +228,9 @@ impl Maintenance {
         let (token, has_failed) = match completion {
             Completion::Applied(token, ..) => (*token, false),
             Completion::Refused(token, _) | Completion::Unknown(token) => (*token, true),
+            Completion::Transferred(token, _) | Completion::TransferRefused(token, _) => {
+                return *token == UNAWAITED_TRANSFER;
+            }
             _ => return false,
         };
         match token {

@@ -13,7 +13,7 @@ use kvstore::leader::quota::Quota;
 use kvstore::peer_identity::KnownPeers;
 use kvstore::service::{
     ForwardMessage, Host, Inspection, Machine, Report, Requester, Response, SendError, Service,
-    ServiceError, ValueCheck,
+    ServiceError, ValueCheck, completed_number,
 };
 use kvstore::store::{Leases, Store, StoreLimits};
 use kvstore::wire::admin::MemberChange;
@@ -170,6 +170,7 @@ impl Process {
         host.driver.run_jobs();
         let (mut completions, events) = (host.driver.take_completions(), host.driver.take_events());
         completions.retain(|completion| !host.maintenance.on_completion(completion, now));
+        completions.retain(|completion| completed_number(completion) != super::OPERATOR.0);
         self.service.after_turn(host, now, &events, completions);
         assert_eq!(self.service.check_invariants(), Ok(()));
         self.service.take_responses().collect()
