@@ -214,22 +214,23 @@ fn a_value_that_begins_with_an_at_sign_can_be_stored_as_the_message_says() {
 }
 
 #[test]
-fn a_value_after_the_separator_or_of_a_put_reads_no_file_and_no_input() {
+fn a_value_after_the_separator_or_of_a_put_reads_no_file() {
     let cluster = Cluster::started(KVCTL, 1);
     cluster.sh("printf secret > file").expect_code(0);
     let stored = |write: &str| {
         let line = format!("kvctl -q set k old && echo input | {write} && kvctl get k -o value");
         cluster.sh(&line).expect_code(0).stdout
     };
-    for value in ["@file", "-"] {
-        for write in ["set -- k", "set k --", "put k"] {
-            let write = format!("{write} {value}");
-            assert_eq!(stored(&format!("kvctl -q {write}")), value, "{write}");
-            assert_eq!(stored(&format!("kvctl -q txn --text '{write}'")), value, "{write}");
-            assert_eq!(stored(&format!("echo '{write}' | kvctl -q shell")), value, "{write}");
+    for write in ["set -- k", "set k --", "put k"] {
+        assert_eq!(stored(&format!("kvctl -q {write} @daily")), "@daily", "{write}");
+        assert_eq!(stored(&format!("kvctl -q txn --text '{write} @daily'")), "@daily", "{write}");
+        assert_eq!(stored(&format!("echo '{write} @daily' | kvctl -q shell")), "@daily", "{write}");
+        assert_eq!(stored(&format!("kvctl -q {write} -")), "input\n", "{write}");
+        for line in [format!("kvctl {write} @file"), format!("kvctl txn --text '{write} @file'")] {
+            cluster.sh(&line).expect_text(2, "could be text or the name of a file");
         }
-        assert_eq!(stored(&format!("kvctl -q cas -- k old {value}")), value);
     }
+    assert_eq!(stored("kvctl -q cas -- k old @daily"), "@daily");
     for write in ["set k @file", "set k @file --", "cas k old @file", "txn --text 'set k @file'"] {
         assert_eq!(stored(&format!("kvctl -q {write}")), "secret", "{write}");
     }

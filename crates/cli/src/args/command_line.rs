@@ -201,8 +201,8 @@ impl<'c> CommandLine<'c> {
         self.asks_for_help
     }
 
-    /// Whether the last operand is text, even if it looks like `-` or `@FILE`. A script can then
-    /// pass any value without sending a file or its own input.
+    /// Whether the last operand is text even if it starts with `@`. A script can then pass a value
+    /// without sending one of its files.
     pub(super) fn has_literal_value(&self) -> bool {
         let mut from_separator = self.words.iter().skip_while(|(role, _)| *role != Role::Separator);
         self.is_put || from_separator.nth(1).is_some()

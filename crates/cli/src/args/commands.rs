@@ -83,7 +83,7 @@ Examples:
   kvctl set motto 'easy to understand'
   kvctl set logo @logo.png              # read the value from a file
   date | kvctl set now -                # read the value from standard input
-  kvctl set -- \"$key\" \"$value\"          # in a script: any key and any value
+  kvctl set -- \"$key\" \"$value\"          # in a script: reads no file
   kvctl set job -- @daily               # a value that starts with @ or -
   kvctl get a -o value | kvctl set b -  # an exact copy (plain get appends a newline)
   kvctl set leader me --if-absent
@@ -94,7 +94,8 @@ If a condition is not met, nothing is written and the command exits with code 5.
 of the write is unknown, the command prints a request ID and exits with code 8. Retry with
 --request and that ID; the write is applied at most once.
 
-After --, and with the spelling `put`, the value is stored as typed, even if it is - or @FILE.
+After --, and with the spelling `put`, no file is read: a value that starts with @ is stored as
+typed, or refused if it names a file. To store any text, pipe it to the value -.
 
 Empty standard input is an error, so that a failed command before a pipe erases no value. To
 accept it, use @/dev/stdin in place of -.")]
@@ -102,7 +103,7 @@ pub(crate) struct SetArgs {
     /// Key to write
     #[arg(value_parser = values::raw(), add = Completes::Keys)]
     pub(crate) key: Bytes,
-    /// Value to store; unless it follows --, - reads it from standard input and @FILE from a file
+    /// Value to store; - reads it from standard input, and @FILE from a file unless it follows --
     #[arg(allow_negative_numbers = true, value_name = "VALUE|-|@FILE")]
     pub(crate) value: ValueSource,
     /// Write only if the key does not exist
@@ -165,7 +166,7 @@ pub(crate) struct DelArgs {
 #[command(after_help = "\
 Examples:
   kvctl cas d 8 9                       # set d to 9 if it is 8; otherwise exit with code 5
-  kvctl cas -- \"$key\" \"$old\" \"$new\"     # in a script: any key and any values")]
+  kvctl cas -- \"$key\" \"$old\" \"$new\"     # in a script: reads no file")]
 pub(crate) struct CasArgs {
     /// Key to update
     #[arg(value_parser = values::raw(), add = Completes::Keys)]
@@ -173,7 +174,7 @@ pub(crate) struct CasArgs {
     /// Expected current value
     #[arg(value_parser = values::raw(), allow_negative_numbers = true)]
     pub(crate) old: Bytes,
-    /// New value; unless it follows --, - reads it from standard input and @FILE from a file
+    /// New value; - reads it from standard input, and @FILE from a file unless it follows --
     #[arg(allow_negative_numbers = true, value_name = "NEW|-|@FILE")]
     pub(crate) value: ValueSource,
     #[command(flatten)]

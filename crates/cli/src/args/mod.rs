@@ -65,7 +65,9 @@ pub(crate) use recovery::{
 };
 pub(crate) use source::{ReadArchiveArgs, StorageArgs};
 pub(crate) use usage::DuArgs;
-pub(crate) use values::{ValueSource, io_threads as parse_io_threads, ttl as parse_ttl};
+pub(crate) use values::{
+    ValueSource, io_threads as parse_io_threads, is_ambiguous, ttl as parse_ttl,
+};
 pub(crate) use wal::{DumpArgs, LogLocationArgs, RepairArgs, WalArgs, WalCommand};
 
 use crate::invocation::{Invocation, TypedAt};

@@ -3,7 +3,7 @@
 
 use std::ffi::OsString;
 use std::os::unix::ffi::OsStringExt;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
 use clap::builder::{OsStringValueParser, TypedValueParser};
@@ -41,9 +41,21 @@ impl From<OsString> for ValueSource {
     }
 }
 
-/// A value that is never read from elsewhere.
+/// A value that is never read from a file.
 pub(super) fn literal() -> impl TypedValueParser<Value = ValueSource> {
-    raw().map(ValueSource::Inline)
+    OsStringValueParser::new().try_map(|text| match ValueSource::from(text.clone()) {
+        ValueSource::File(path) if is_ambiguous(&path) => Err(
+            "it could be text or the name of a file; pipe the text or the file to the value `-`",
+        ),
+        ValueSource::File(_) => Ok(ValueSource::Inline(text.into_vec().into())),
+        other => Ok(other),
+    })
+}
+
+/// Whether `@PATH` names a file. It is then refused where it would be text, because storing the
+/// name in place of the content would lose a value unnoticed.
+pub(crate) fn is_ambiguous(path: &Path) -> bool {
+    path.metadata().is_ok_and(|metadata| !metadata.is_dir())
 }
 
 /// A number of I/O threads.

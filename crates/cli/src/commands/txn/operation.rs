@@ -10,6 +10,7 @@ use kvstore::store::txn::TxnOperation;
 
 use super::builder::{Builder, GetOptions, LeaseOptions, Mistake};
 use super::scanner::{Scanner, WORDS_MAX, Word};
+use crate::args::is_ambiguous;
 use crate::commands::write::read_all;
 
 /// Options, each with the number of its values.
@@ -81,12 +82,21 @@ fn set(name: &Word<'_>, mut arguments: Arguments<'_>) -> Result<TxnOperation, Mi
         ));
     };
     arguments.refuse_surplus()?;
-    let is_literal = arguments.is_last_operand_separated
-        || arguments.options.contains_key("--literal")
-        || name.typed.eq_ignore_ascii_case("put");
-    let value = match is_literal {
+    let reads_no_file =
+        arguments.is_last_operand_separated || name.typed.eq_ignore_ascii_case("put");
+    let names_file = || {
+        value.typed.starts_with('@') && is_ambiguous(value.text.trim_start_matches('@').as_ref())
+    };
+    let value = match arguments.options.contains_key("--literal") {
         true => value.into_bytes(),
-        false => read_value(value)?,
+        false if !reads_no_file => read_value(value)?,
+        false if names_file() => {
+            return Err(value.mistake(
+                "could be text or the name of a file\nhint: add --literal to store the text, or \
+                 write `set` without -- to read the file",
+            ));
+        }
+        false => value.into_bytes(),
     };
     let text_of = |option| Some(arguments.options.get(option)?.first()?.text.clone());
     let keep_lease = arguments.options.contains_key("--keep-lease");
