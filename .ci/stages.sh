@@ -106,7 +106,8 @@ stage_clippy() {
 
 # Runs the linters and type checkers for Go, Python, JavaScript and shell.
 stage_linters() {
-    shellcheck --external-sources .ci/{run,check-platforms,*.sh} tests/harness/stand-ins/*
+    shellcheck --external-sources .ci/{run,check-platforms,*.sh} tests/harness/stand-ins/* \
+        tests/compat/old-programs
     tests/interop/lint
     tests/ui/lint
 }
@@ -307,6 +308,12 @@ stage_upgrade() {
     require_release "$RELEASE"
     build_programs
     "$DEBUG/compat" upgrade "$RELEASE" --to "$DEBUG/kvctl-under-test" 2>&1 | count_last_line
+}
+
+# Compiles the Rust programs of the newest release's manual and examples.
+stage_old_programs() {
+    require_release "${RELEASES[0]}"
+    tests/compat/old-programs "${RELEASES[0]}" | count_last_line
 }
 
 run_interop() { tests/interop/run "$1"; }
