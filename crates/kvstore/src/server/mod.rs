@@ -96,7 +96,7 @@ use tokio::time::{Instant, sleep, timeout, timeout_at};
 #[doc(hidden)]
 pub use bootstrap::blocked_reason;
 #[doc(hidden)]
-pub use check::{check_certificates, check_config};
+pub use check::{CertificateWarnings, check_certificates, check_config};
 pub use error::ServeError;
 #[doc(hidden)]
 pub use etcd_data::{EtcdData, TAKEOVER_PATH, etcd_cluster_id, takeover_cluster_name};

@@ -17,7 +17,7 @@ impl Server {
         let mut others = Vec::from_iter(members.into_iter().flatten());
         others.retain(|member| *member != self.local.me);
         for member in others.iter().filter(|_| reports == PeerReports::Request) {
-            if self.peers.connections.accepts_activity(*member)
+            if self.peers.connections.is_open_to(*member)
                 && self.activity_exchange(*member).is_some_and(Exchange::admit_request)
             {
                 self.peers

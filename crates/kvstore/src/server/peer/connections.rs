@@ -283,11 +283,6 @@ impl PeerConnections {
         self.to_member(member).is_some_and(|connection| connection.open.borrow().is_some())
     }
 
-    /// Whether a member is connected, and so reports what its clients do.
-    pub(super) fn accepts_activity(&self, member: Member) -> bool {
-        self.is_open_to(member)
-    }
-
     /// Sends a report or a request for one, unless the member cannot receive it now.
     pub(super) fn send_report_message(&self, to: Member, message: &ReportMessage) {
         self.send_now(to, |out, recipient| server_report::encode(out, recipient, message));
