@@ -127,7 +127,7 @@ impl Host for SimHost<'_> {
 
     fn send(&mut self, to: Member, message: &ForwardMessage) -> Result<(), SendError> {
         let up = self.network.up(((self.number, number_of(to.id)), Purpose::Raft));
-        up.filter(|up| up.host.member == to).ok_or(SendError::NotNow)?;
+        up.filter(|up| up.host.member == to).ok_or(SendError)?;
         self.sent.push(Said::Forward(to, message.clone()));
         Ok(())
     }

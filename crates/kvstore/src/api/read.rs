@@ -96,12 +96,6 @@ impl From<KeyVersion> for KeyValue {
     }
 }
 
-impl From<response::Entry> for KeyValue {
-    fn from(entry: response::Entry) -> KeyValue {
-        KeyVersion::from(entry).into()
-    }
-}
-
 /// A call that reads a key, and returns `None` if it does not exist. Created by [`Client::get`].
 #[derive(Clone, Debug)]
 #[must_use = "a call does nothing until it is awaited"]

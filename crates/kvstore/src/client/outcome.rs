@@ -77,7 +77,7 @@ impl Call<'_> {
             )
             | (
                 CallKind::Read(Request::Scan(_) | Request::ScanAt(_)),
-                response @ (Response::ScanChunk(_) | Response::KeysChunk(_)),
+                response @ (Response::ScanCount(_) | Response::KeysChunk(_)),
             )
             | (
                 CallKind::Read(

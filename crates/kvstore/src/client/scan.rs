@@ -10,7 +10,7 @@ use crate::store::{KeyVersion, Rejection, Revision};
 use crate::wire::Response;
 use crate::wire::query::{PinnedRevision, ScanAt, StoreAnswer};
 use crate::wire::request::{self, Consistency, Content, Order, Request, Route, Selection};
-use crate::wire::response::{ChunkEnd, KeysChunk, ScanChunk, ScanContent};
+use crate::wire::response::{ChunkEnd, KeysChunk, ScanCount};
 use bytes::Bytes;
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -128,7 +128,7 @@ impl Transport {
         let call = Call::new(&self.inner, CallKind::Read(request), timeout);
         let (first, count) = match call.run().await? {
             Response::KeysChunk(first) => (first, None),
-            Response::ScanChunk(ScanChunk { revision, content: ScanContent::Count(count) }) => {
+            Response::ScanCount(ScanCount { revision, count }) => {
                 (KeysChunk { revision, end: ChunkEnd::Complete, entries: Vec::new() }, Some(count))
             }
             Response::Store(answer) if let StoreAnswer::Rejected(rejection) = *answer => {

@@ -64,10 +64,7 @@ pub fn check_config(config: &Config, id: Option<&str>) -> Result<Vec<String>, Se
 /// # Errors
 /// The server would not start with these files.
 #[doc(hidden)]
-pub fn check_certificates(
-    config: &Config,
-    id: &str,
-) -> Result<CertificateWarnings, ServeError> {
+pub fn check_certificates(config: &Config, id: &str) -> Result<CertificateWarnings, ServeError> {
     let Some(tls) = &config.tls else { return Ok(CertificateWarnings::default()) };
     let tls = ServerTls::load(tls, id)?;
     let all = tls.credentials().warnings().map(|(_, text)| text).collect();

@@ -11,7 +11,7 @@ use std::time::Duration;
 use raft::node::{Incarnation, Member, Node, NodeId, RoleName};
 
 use super::forward::message::ForwardMessage;
-use super::host::{Host, SendError, current_leader};
+use super::host::{Host, current_leader};
 use super::proposal::Proposal;
 use super::publisher::attributes_of;
 use super::request::{Operation, Request, Requester, Routing, TIMEOUT_MAX};
@@ -59,7 +59,7 @@ impl<R: Requester> Service<R> {
         let attributes = self.publisher.own.clone();
         if leader == me {
             self.on_attributes(host, now, me, attributes);
-        } else if host.send(leader, &announcement(attributes)) == Err(SendError::NotNow) {
+        } else if host.send(leader, &announcement(attributes)).is_err() {
             return;
         }
         self.publisher.announce_at = now + self.options.election_timeout;

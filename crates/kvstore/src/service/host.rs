@@ -19,12 +19,10 @@ use crate::store::{FeatureLevel, Leases, Store};
 use crate::wire::admin::MemberChange;
 use crate::wire::response::LeaderHint;
 
-/// Why a message for a peer was not sent.
+/// A message for a peer was not sent, because there is no connection or its queue is full. A later
+/// attempt may succeed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum SendError {
-    /// There is no connection, or its queue is full. A later attempt may succeed.
-    NotNow,
-}
+pub struct SendError;
 
 /// The server around a [`Service`](super::Service).
 pub trait Host {

@@ -1,16 +1,18 @@
 //! Scans, which come in parts on a connection of their own.
 
 use super::*;
-use crate::wire::response::{ChunkEnd, Entry, KeysChunk, ScanChunk, ScanContent};
+use crate::store::KeyVersion;
+use crate::wire::response::{ChunkEnd, KeysChunk, ScanCount};
 
-fn entry(key: &'static str) -> Entry {
+fn entry(key: &'static str) -> KeyVersion {
     let revision = Revision(3);
     let state = KeyState { create_revision: revision, mod_revision: revision, version: 1 };
-    Entry { key: Bytes::from_static(key.as_bytes()), value: Bytes::from_static(b"v"), state }
+    let (key, value) = (Bytes::from_static(key.as_bytes()), Bytes::from_static(b"v"));
+    KeyVersion { key, value, state, lease: None }
 }
 
 fn chunk(end: ChunkEnd, keys: &[&'static str]) -> Response {
-    let entries = keys.iter().map(|key| entry(key).into()).collect();
+    let entries = keys.iter().map(|key| entry(key)).collect();
     Response::KeysChunk(KeysChunk { revision: Revision(9), end, entries })
 }
 
@@ -38,7 +40,7 @@ async fn a_scan_comes_in_parts_of_one_revision() {
     let story = async { client.scan(scan).await.unwrap().collect().await.unwrap() };
     let (result, _peers) = tokio::join!(story, script);
     assert_eq!(result.revision, Revision(9));
-    assert_eq!(result.entries, ["a/1", "a/2", "a/3"].map(|key| entry(key).into()));
+    assert_eq!(result.entries, ["a/1", "a/2", "a/3"].map(entry));
     assert_eq!((result.count, result.has_more), (3, true));
 }
 
@@ -49,8 +51,8 @@ async fn a_count_needs_no_keys() {
     let script = async {
         let (kept, mut peer) = accept_scan(&s1).await;
         let (id, _) = peer.request().await;
-        let count = ScanChunk { revision: Revision(9), content: ScanContent::Count(7) };
-        peer.answer(id, Response::ScanChunk(count)).await;
+        let count = ScanCount { revision: Revision(9), count: 7 };
+        peer.answer(id, Response::ScanCount(count)).await;
         (kept, peer)
     };
     let scan = Scan { content: crate::wire::request::Content::CountOnly, ..Scan::prefix("") };
@@ -70,8 +72,8 @@ async fn a_count_up_to_a_limit_says_whether_there_is_more() {
             let Request::Scan(scan) = request else { panic!("{request:?}") };
             // As every server does, those of earlier versions too: it counts, and says no more.
             let count = scan.limit.map_or(there, |limit| limit.min(there));
-            let chunk = ScanChunk { revision: Revision(9), content: ScanContent::Count(count) };
-            peer.answer(id, Response::ScanChunk(chunk)).await;
+            let chunk = ScanCount { revision: Revision(9), count };
+            peer.answer(id, Response::ScanCount(chunk)).await;
             (kept, peer)
         };
         let content = crate::wire::request::Content::CountOnly;
@@ -94,7 +96,7 @@ async fn a_scan_that_breaks_off_is_an_error_and_not_a_short_answer() {
     };
     let story = async {
         let mut stream = client.scan(Scan::prefix("")).await.unwrap();
-        assert_eq!(stream.next().await, Ok(Some(entry("a").into())));
+        assert_eq!(stream.next().await, Ok(Some(entry("a"))));
         let error = stream.next().await.unwrap_err();
         assert!(error.to_string().contains("connection lost before the response"), "{error}");
         assert_eq!(stream.next().await, Ok(None), "there is nothing behind an error");
@@ -117,5 +119,5 @@ async fn a_scan_starts_over_elsewhere_if_its_first_part_does_not_come() {
     };
     let story = async { client.scan(Scan::prefix("")).await.unwrap().collect().await.unwrap() };
     let (result, _peers) = tokio::join!(story, script);
-    assert_eq!(result.entries, [entry("a").into()]);
+    assert_eq!(result.entries, [entry("a")]);
 }

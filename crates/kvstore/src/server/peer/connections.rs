@@ -259,9 +259,9 @@ impl PeerConnections {
 
     /// Queues a forwarded request, or the response to one.
     pub(super) fn forward(&self, to: Member, message: &ForwardMessage) -> Result<(), SendError> {
-        let connection = self.to_member(to).ok_or(SendError::NotNow)?;
+        let connection = self.to_member(to).ok_or(SendError)?;
         let open = connection.open.borrow();
-        let open = open.as_ref().ok_or(SendError::NotNow)?;
+        let open = open.as_ref().ok_or(SendError)?;
         // A leader's queue may be full of entries, and a keep-alive must still get its response.
         let bytes_max = match message {
             ForwardMessage::Request { .. } | ForwardMessage::Watching => FORWARD_QUEUED_BYTES_MAX,
@@ -271,7 +271,7 @@ impl PeerConnections {
             open.flush();
         }
         if open.socket.queued_bytes() > bytes_max {
-            return Err(SendError::NotNow);
+            return Err(SendError);
         }
         let bytes = open.queue(|out| forward::encode(out, open.session.recipient(), message));
         connection.sent_bytes.update(|sent| sent + bytes);

@@ -9,8 +9,8 @@ pub use error::{ErrorCode, ErrorReply, LeaderHint, RequestOutcome, ServerState};
 #[cfg(feature = "server")]
 pub(crate) use read::encode_scan_entries;
 pub use read::{
-    ChunkEnd, Entry, Found, KeysChunk, SCAN_CHUNK_BYTES_MAX, ScanChunk, ScanContent, Value,
-    encode_scan_count, encode_value,
+    ChunkEnd, Found, KeysChunk, SCAN_CHUNK_BYTES_MAX, ScanCount, Value, encode_scan_count,
+    encode_value,
 };
 pub use report::{
     EntryKind, Feed, LogEntries, LogEntry, Member, MemberKind, Receiving, ServerRole,
@@ -34,7 +34,7 @@ pub enum Response {
     /// Answer to a write: what the state machine said.
     Written(Reply),
     /// A part of the answer to a scan; [`ChunkEnd`] tells whether it is the last.
-    ScanChunk(ScanChunk),
+    ScanCount(ScanCount),
     /// The same with leases, in version 4.
     KeysChunk(KeysChunk),
     /// Answer to a status request.
@@ -60,7 +60,7 @@ impl Response {
         match frame.kind {
             Kind::VALUE => Value::decode_body(body).map(Response::Value),
             Kind::WRITTEN => Reply::decode_body(body).map(Response::Written),
-            Kind::SCAN_CHUNK => ScanChunk::decode_body(body).map(Response::ScanChunk),
+            Kind::SCAN_CHUNK => ScanCount::decode_body(body).map(Response::ScanCount),
             Kind::KEYS_CHUNK => KeysChunk::decode_body(body).map(Response::KeysChunk),
             Kind::STATUS_REPORT => {
                 StatusReport::decode_body(body).map(|report| Response::Status(Box::new(report)))
@@ -85,7 +85,7 @@ impl Response {
         match self {
             Response::Value(_) => Kind::VALUE,
             Response::Written(_) => Kind::WRITTEN,
-            Response::ScanChunk(_) => Kind::SCAN_CHUNK,
+            Response::ScanCount(_) => Kind::SCAN_CHUNK,
             Response::KeysChunk(_) => Kind::KEYS_CHUNK,
             Response::Status(_) => Kind::STATUS_REPORT,
             Response::LogEntries(_) => Kind::LOG_ENTRIES,
@@ -106,7 +106,7 @@ impl Response {
         match self {
             Response::Value(message) => frame::encode(out, request_id, message, FRAME_BYTES_MAX),
             Response::Written(message) => frame::encode(out, request_id, message, FRAME_BYTES_MAX),
-            Response::ScanChunk(message) => {
+            Response::ScanCount(message) => {
                 frame::encode(out, request_id, message, FRAME_BYTES_MAX)
             }
             Response::KeysChunk(message) => {

@@ -2,13 +2,14 @@
 //! forms that clients decode.
 
 use crate::store::codec::{self, DecodeError, Raw};
-use crate::store::{EntryRef, FeatureLevel, KeyState, KeyVersion, Revision};
+use crate::store::{EntryRef, KeyState, KeyVersion, Revision};
 use crate::wire::frame::{self, FrameError, Kind, Message, RESPONSE_FRAME_BYTES_MAX};
 use bytes::{Bytes, BytesMut};
 use serde::{Deserialize, Serialize};
 
 /// A chunk of a scan is closed before it would grow beyond this, unless a single entry does.
 pub const SCAN_CHUNK_BYTES_MAX: usize = 256 * 1024;
+
 /// The answer to a get.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Value {
@@ -71,16 +72,16 @@ impl Message for Value {
     }
 }
 
-/// One part of the answer to a scan. All parts are of the same revision.
+/// The whole response to a scan that only counts.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct ScanChunk {
+pub struct ScanCount {
     /// The revision of the store that was read.
     pub revision: Revision,
-    /// What the scan returns.
-    pub content: ScanContent,
+    /// The number of keys.
+    pub count: u64,
 }
 
-/// The keys of a [`ScanChunk`] as version 4 sends them: each is followed by its lease.
+/// One part of the response to any other scan. All parts have the same revision.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct KeysChunk {
     /// The revision of the store that was read.
@@ -89,20 +90,6 @@ pub struct KeysChunk {
     pub end: ChunkEnd,
     /// The keys, in the order of the scan.
     pub entries: Vec<KeyVersion>,
-}
-
-/// A scan returns keys, or only says how many there are.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum ScanContent {
-    /// The keys of this part, in the order of the scan.
-    Entries {
-        /// Whether more parts follow, and why not.
-        end: ChunkEnd,
-        /// The keys.
-        entries: Vec<Entry>,
-    },
-    /// The number of keys. No other part follows.
-    Count(u64),
 }
 
 /// How a chunk ends.
@@ -114,17 +101,6 @@ pub enum ChunkEnd {
     Complete,
     /// The last chunk: there are more keys, but the limit is reached.
     LimitReached,
-}
-
-/// A key with its value, or without it in a scan for keys only.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Entry {
-    /// The key.
-    pub key: Bytes,
-    /// The value; empty if only keys were asked for.
-    pub value: Bytes,
-    /// The numbers that the store keeps with the key.
-    pub state: KeyState,
 }
 
 /// What stands before the entries, which fill the rest of the frame.
@@ -175,41 +151,21 @@ pub fn encode_scan_count(
     })
 }
 
-impl Message for ScanChunk {
+impl Message for ScanCount {
     const KIND: Kind = Kind::SCAN_CHUNK;
 
     fn encode_body(&self, out: &mut BytesMut) {
-        let revision = self.revision;
-        let (end, count, entries) = match &self.content {
-            ScanContent::Entries { end, entries } => (*end, None, entries.as_slice()),
-            ScanContent::Count(count) => (ChunkEnd::Complete, Some(*count), [].as_slice()),
-        };
+        let (end, revision, count) = (ChunkEnd::Complete, self.revision, Some(self.count));
         codec::append(out, &ChunkHead { end, revision, count });
-        for Entry { key, value, state } in entries {
-            codec::append(out, &EntryBody { state: *state, key: Raw(key), value: Raw(value) });
-        }
     }
 
-    fn decode_body(body: &Bytes) -> Result<ScanChunk, DecodeError> {
-        let (head, mut rest): (ChunkHead, _) = codec::take("ScanChunk", body)?;
-        let mut entries = Vec::new();
-        while !rest.is_empty() {
-            let (entry, after): (EntryBody<'_>, _) = codec::take("ScanChunk", rest)?;
-            let (key, value) = (entry.key.share(body), entry.value.share(body));
-            entries.push(Entry { key, value, state: entry.state });
-            rest = after;
+    fn decode_body(body: &Bytes) -> Result<ScanCount, DecodeError> {
+        match codec::exact("ScanCount", body)? {
+            ChunkHead { end: ChunkEnd::Complete, revision, count: Some(count) } => {
+                Ok(ScanCount { revision, count })
+            }
+            _ => Err(DecodeError::malformed("ScanCount", "it has no count")),
         }
-        let content = match head.count {
-            None => ScanContent::Entries { end: head.end, entries },
-            Some(count) if entries.is_empty() && head.end == ChunkEnd::Complete => {
-                ScanContent::Count(count)
-            }
-            Some(_) => {
-                let why = "it has both a key count and keys".to_owned();
-                return Err(DecodeError::Malformed { what: "ScanChunk", why });
-            }
-        };
-        Ok(ScanChunk { revision: head.revision, content })
     }
 }
 
@@ -234,17 +190,5 @@ impl Message for KeysChunk {
             rest = after;
         }
         Ok(KeysChunk { revision, end, entries })
-    }
-}
-
-impl From<Entry> for KeyVersion {
-    fn from(Entry { key, value, state }: Entry) -> KeyVersion {
-        KeyVersion { state, key, value, lease: None }
-    }
-}
-
-impl From<KeyVersion> for Entry {
-    fn from(KeyVersion { state, key, value, .. }: KeyVersion) -> Entry {
-        Entry { key, value, state }
     }
 }

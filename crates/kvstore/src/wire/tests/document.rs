@@ -11,9 +11,9 @@ use crate::wire::read_txn::ReadTxn;
 use crate::wire::request::{Content, Order, Selection};
 use crate::wire::response;
 use crate::wire::response::{
-    ChunkEnd, Entry, EntryKind, ErrorReply, Found, LeaderHint, LogEntries, LogEntry, MemberKind,
-    SCAN_CHUNK_BYTES_MAX, ScanChunk, ScanContent, ServerRole, ServerState, SnapshotProgress,
-    StatusReport, Value,
+    ChunkEnd, EntryKind, ErrorReply, Found, KeysChunk, LeaderHint, LogEntries, LogEntry,
+    MemberKind, SCAN_CHUNK_BYTES_MAX, ServerRole, ServerState, SnapshotProgress, StatusReport,
+    Value,
 };
 use crate::wire::snapshot::{SNAPSHOT_PART_BYTES_MAX, SnapshotPart, SnapshotRequest};
 use raft::node::{
@@ -191,10 +191,9 @@ fn saved_hash() -> [u8; 16] {
 fn responses() -> Vec<(&'static str, BytesMut)> {
     let revision = Revision(300);
     let found = Some(Found { state: STATE, value: Bytes::from_static(b"4") });
-    let entry =
-        Entry { key: Bytes::from_static(b"ana"), value: Bytes::from_static(b"4"), state: STATE };
-    let content = ScanContent::Entries { end: ChunkEnd::Complete, entries: vec![entry] };
-    let chunk = ScanChunk { revision, content };
+    let (key, value) = (Bytes::from_static(b"ana"), Bytes::from_static(b"4"));
+    let entries = vec![crate::store::KeyVersion { key, value, state: STATE, lease: None }];
+    let chunk = KeysChunk { revision, end: ChunkEnd::Complete, entries };
     let expired = Outcome::Refused(Refusal::SessionExpired { evicted_start_max: 50 });
     let leader = LeaderHint { id: "s1".into(), address: "127.0.0.1:10000".into(), term: 6 };
     let server = ServerState { role: ServerRole::Follower, term: 6 };

@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::store::command::Command;
-use crate::store::{Condition, KeyState, Operation, Outcome, Refusal, Reply, Revision};
+use crate::store::{Condition, KeyState, KeyVersion, Operation, Outcome, Refusal, Reply, Revision};
 use crate::wire::admin::{Change, MemberChange, Transfer};
 use crate::wire::handshake::{Timing, VersionRange};
 use crate::wire::request::{Content, Order, Selection};
@@ -128,8 +128,9 @@ fn outcome() -> impl Strategy<Value = Outcome> {
     ]
 }
 
-fn entry() -> impl Strategy<Value = Entry> {
-    (bytes(), bytes(), state()).prop_map(|(key, value, state)| Entry { key, value, state })
+fn entry() -> impl Strategy<Value = KeyVersion> {
+    let entry = |(key, value, state)| KeyVersion { key, value, state, lease: None };
+    (bytes(), bytes(), state()).prop_map(entry)
 }
 
 fn error() -> impl Strategy<Value = ErrorReply> {
@@ -163,14 +164,14 @@ fn any_response() -> impl Strategy<Value = Response> {
         Just(ChunkEnd::Complete),
         Just(ChunkEnd::LimitReached)
     ];
-    let content = prop_oneof![
-        (end, prop::collection::vec(entry(), 0..5))
-            .prop_map(|(end, entries)| ScanContent::Entries { end, entries }),
-        any::<u64>().prop_map(ScanContent::Count)
+    let revision = || any::<u64>().prop_map(Revision);
+    let chunk = prop_oneof![
+        (revision(), end, prop::collection::vec(entry(), 0..5)).prop_map(
+            |(revision, end, entries)| Response::KeysChunk(KeysChunk { revision, end, entries })
+        ),
+        (revision(), any::<u64>())
+            .prop_map(|(revision, count)| Response::ScanCount(ScanCount { revision, count })),
     ];
-    let chunk = (any::<u64>(), content).prop_map(|(revision, content)| {
-        Response::ScanChunk(ScanChunk { revision: Revision(revision), content })
-    });
     let log_entry = (any::<u64>(), any::<u64>(), ".{0,30}")
         .prop_map(|(index, term, text)| LogEntry { index, term, kind: EntryKind::Command, text });
     let log = (any::<(u64, u64, u64)>(), prop::collection::vec(log_entry, 0..5)).prop_map(

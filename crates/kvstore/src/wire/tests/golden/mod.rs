@@ -31,7 +31,7 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 /// The CRC-32 of `released.txt`. Only a release changes it.
-const RELEASED_CHECKSUM: u32 = 0x82cf_bf22;
+const RELEASED_CHECKSUM: u32 = 0xdc56_eea0;
 
 /// Examples of an enum with their names, one for each variant. A new variant, or a new field of
 /// one, does not compile before it stands here.

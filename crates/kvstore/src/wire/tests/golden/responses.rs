@@ -6,9 +6,9 @@ use crate::store::{KeyState, Outcome, Refusal, Reply, Revision};
 use crate::wire::admin::{Changed, Transferred};
 use crate::wire::query::StoreAnswer;
 use crate::wire::response::{
-    ChunkEnd, Entry, EntryKind, ErrorCode, ErrorReply, Feed, Found, KeysChunk, LeaderHint,
-    LogEntries, LogEntry, Member, MemberKind, Receiving, RequestOutcome, Response, ScanChunk,
-    ScanContent, ServerRole, ServerState, SnapshotProgress, StatusReport, Value,
+    ChunkEnd, EntryKind, ErrorCode, ErrorReply, Feed, Found, KeysChunk, LeaderHint, LogEntries,
+    LogEntry, Member, MemberKind, Receiving, RequestOutcome, Response, ScanCount, ServerRole,
+    ServerState, SnapshotProgress, StatusReport, Value,
 };
 use crate::wire::snapshot::SnapshotPart;
 use bytes::{Bytes, BytesMut};
@@ -19,13 +19,6 @@ const REVISION: Revision = Revision(301);
 
 fn hint() -> LeaderHint {
     LeaderHint { id: "s1".to_owned(), address: "127.0.0.1:10000".to_owned(), term: 6 }
-}
-
-fn chunk(end: ChunkEnd) -> ScanChunk {
-    let entry =
-        Entry { key: Bytes::from_static(b"ana"), value: Bytes::from_static(b"4"), state: STATE };
-    let content = ScanContent::Entries { end, entries: vec![entry] };
-    ScanChunk { revision: REVISION, content }
 }
 
 fn error() -> ErrorReply {
@@ -241,7 +234,8 @@ fn of_every_kind() -> Vec<(&'static str, Response)> {
         "value" Response::Value(_) => Response::Value(Value { revision: REVISION, found }),
         "written" Response::Written(_) =>
             Response::Written(Reply { revision: REVISION, outcome: Outcome::Set(STATE) }),
-        "scan-chunk" Response::ScanChunk(_) => Response::ScanChunk(chunk(ChunkEnd::Complete)),
+        "scan-chunk/count" Response::ScanCount(_) =>
+            Response::ScanCount(ScanCount { revision: REVISION, count: 300 }),
         "status" Response::Status(_) => Response::Status(Box::new(report())),
         "log" Response::LogEntries(_) => Response::LogEntries(
             LogEntries { first: 1, last: 3, commit: 2, entries: Vec::new() },
@@ -269,15 +263,6 @@ pub(super) fn add(golden: &mut Golden) {
         let reply = Reply { revision: REVISION, outcome };
         responses.push((format!("written/{name}"), Response::Written(reply)));
     }
-    for (name, end) in units!(ChunkEnd {
-        "continues" Continues,
-        "complete" Complete,
-        "limit-reached" LimitReached,
-    }) {
-        responses.push((format!("scan-chunk/{name}"), Response::ScanChunk(chunk(end))));
-    }
-    let count = ScanChunk { revision: REVISION, content: ScanContent::Count(300) };
-    responses.push(("scan-chunk/count".to_owned(), Response::ScanChunk(count)));
     let reports = reports().into_iter();
     responses.extend(reports.map(|(name, it)| (name, Response::Status(Box::new(it)))));
     responses.extend(logs().into_iter().map(|(name, it)| (name, Response::LogEntries(it))));
