@@ -10,7 +10,6 @@ use crate::store::{KeyState, KeyVersion, LeaseId, Revision};
 use crate::wire::Consistency;
 use crate::wire::query::{PinnedRevision, QuerySubject};
 use crate::wire::request::{Content, Order, Selection};
-use crate::wire::response;
 use bytes::Bytes;
 use std::str::Utf8Error;
 use std::time::Duration;

@@ -7,7 +7,7 @@ use raft::StateMachine;
 use raft::node::Index;
 
 use super::*;
-use crate::inline::InlineStore;
+use crate::inline::{InlineStore, InlineView};
 use crate::machine::observed::Machine;
 use crate::store::nested::{self, Block, NestedTxn, SignedOperand, Step};
 use crate::store::txn::{Comparison, Operand, Relation, Transaction, TxnOperation};
