@@ -93,7 +93,7 @@ proptest! {
         let head = &text.as_bytes()[..cut.index(text.len().min(24))];
         prop_assert!(Format::detect(head).is_none_or(|early| early == format));
         let bytes: Vec<u8> = match is_utf_16 {
-            true => text.encode_utf16().flat_map(u16::to_le_bytes).collect(),
+            true => format!("\u{feff}{text}").encode_utf16().flat_map(u16::to_le_bytes).collect(),
             false => text.into_bytes(),
         };
         let (first, second) = bytes.split_at(cut.index(bytes.len()));
