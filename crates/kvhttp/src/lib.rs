@@ -1,5 +1,6 @@
 //! What a kvctl server offers on its HTTP address: etcd's v3 API, over gRPC and as JSON, a REST
-//! API, and a web UI.
+//! API, and a web UI. **This crate is a part of kvctl, and not an API for other programs.** It can
+//! change in any release.
 //!
 //! The server accepts connections and passes them to [`FrontEnd`] on its workers. Requests reach
 //! the store only through `kvstore`'s `Handle`, so this crate decides nothing about consistency.
@@ -27,15 +28,12 @@
 //!
 //! The server completes the TLS handshake before it passes a connection on.
 
-#[doc(hidden)]
 pub mod activity;
 mod browser;
 mod etcd;
-#[doc(hidden)]
 pub mod fuzzing;
 mod gateway;
 mod grpc;
-#[doc(hidden)]
 pub mod json;
 mod metrics;
 mod pb;
@@ -54,28 +52,21 @@ use kvstore::config::{HttpAddress, HttpConfig, ServerConfig};
 use kvstore::frontend::{Handle, HttpConnection, HttpFrontEnd};
 
 use self::browser::BrowserRules;
-#[doc(hidden)]
 pub use self::browser::check_loopback_request;
-#[doc(hidden)]
 pub use self::etcd::{VERSION as ETCD_VERSION, replay};
-#[doc(hidden)]
 pub use self::rest::RestRoute;
 use self::router::Router;
-#[doc(hidden)]
 pub use self::rpc::CallDescription;
 use self::rpc::{Shared, Worker};
-#[doc(hidden)]
 pub use self::ui::ui_file;
 
 /// Lists every call of etcd's API that a server serves, in no particular order.
-#[doc(hidden)]
 #[must_use]
 pub fn calls() -> Vec<CallDescription> {
     etcd::routes().describe()
 }
 
 /// Lists every route of the REST API.
-#[doc(hidden)]
 #[must_use]
 pub fn rest_routes() -> &'static [RestRoute] {
     &rest::ROUTES
@@ -109,7 +100,6 @@ impl FrontEnd {
     }
 
     /// Sets the JSON that tells members with etcd's data how their cluster has continued.
-    #[doc(hidden)]
     #[must_use]
     pub fn with_takeover(self, json: Option<String>) -> FrontEnd {
         FrontEnd { takeover: json.map_or(self.takeover, Into::into), ..self }

@@ -64,40 +64,27 @@ mod units;
 mod url;
 
 pub use address::{InvalidAddress, parse_address};
-#[doc(hidden)]
 pub use address::{host_of, ip_of, is_loopback, is_unspecified, port_of, socket_path, with_port};
-#[doc(hidden)]
 pub use audit::AuditConfig;
-#[doc(hidden)]
 pub use auth::AuthConfig;
-#[doc(hidden)]
 pub use data::DataPath;
 #[cfg(feature = "server")]
 pub(crate) use data::check_directory;
-#[doc(hidden)]
 pub use effective::Setting;
-#[doc(hidden)]
 pub use encoding::ENCODING_REMEDY;
 pub use history::{Compaction, HistoryConfig};
-#[doc(hidden)]
 pub use http::{HttpAddress, HttpConfig, HttpUrl, Scheme, TracingConfig, parse_endpoint};
-#[doc(hidden)]
 pub use node::NodeOptions;
-#[doc(hidden)]
 pub use outdated::Outdated;
 pub use read::keys;
-#[doc(hidden)]
 pub use read::{check_cluster_name, closest};
-#[doc(hidden)]
 pub use tls::{
     AllowedNames, CIPHER_SUITES, KeyPairPaths, PathTemplate, PeerPolicy, TlsConfig, TlsMode,
     TlsOverrides, TlsProtocol, TlsVersion, Transition, system_ca_file,
 };
-#[doc(hidden)]
 pub use units::{
     Age, format_short_size, format_size, parse_duration, parse_ttl, size as parse_size,
 };
-#[doc(hidden)]
 pub use url::Url;
 
 use std::collections::BTreeMap;
@@ -117,7 +104,6 @@ pub const CONFIG_FILE: &str = "kv.toml";
 /// The most servers that a cluster can be founded with.
 pub const SERVERS_MAX: usize = 15;
 /// The maximum number of I/O threads.
-#[doc(hidden)]
 pub const IO_THREADS_MAX: u64 = 64;
 /// Where the single server listens if there is no configuration.
 const DEFAULT_ADDRESS: &str = "127.0.0.1:10000";
@@ -170,7 +156,6 @@ pub enum Source {
 
 /// One `[[server]]` table.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[doc(hidden)]
 pub struct ServerConfig {
     /// Its ID, at most 32 bytes.
     pub id: String,
@@ -235,7 +220,6 @@ pub enum Fsync {
 
 /// The settings of `[wal]`.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[doc(hidden)]
 pub struct WalOptions {
     /// The size of one segment file.
     pub segment_bytes: u64,
@@ -247,7 +231,6 @@ pub struct WalOptions {
 
 /// The values of `[wal] disk`: which thread of a server waits for its disk.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-#[doc(hidden)]
 pub enum WalMode {
     /// The server switches between the other two by the latency of its writes.
     #[default]
@@ -431,7 +414,6 @@ fn unknown_server(id: &str, config: &Config) -> ConfigError {
 ///
 /// # Errors
 /// The file is unreadable, too large, or in another encoding.
-#[doc(hidden)]
 pub fn read_text(path: &Path) -> Result<String, ConfigError> {
     let bytes = encoding::read(path).map_err(|source| ConfigError::Unreadable {
         path: path.to_owned(),

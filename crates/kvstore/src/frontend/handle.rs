@@ -217,7 +217,6 @@ impl Handle {
 
     /// Subscribes to the records that the server logs from now on. They contain paths and
     /// addresses, so a front end must authorize its client first.
-    #[doc(hidden)]
     #[must_use]
     pub fn subscribe_to_log(&self) -> LogSubscription {
         self.shared.log.subscribe()

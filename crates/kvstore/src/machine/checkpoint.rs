@@ -73,7 +73,6 @@ pub fn read_saved_state<T>(
 ///
 /// # Errors
 /// The file itself is damaged, or `read` has failed.
-#[doc(hidden)]
 pub fn read_intact_state<T>(
     file: &SnapshotFile,
     read: impl FnOnce(&mut dyn Read) -> io::Result<T>,

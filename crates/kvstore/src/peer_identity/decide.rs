@@ -77,7 +77,6 @@ impl LocalServer<'_> {
 
     /// Decides whether a forwarded request for `to`, or the response to one, is accepted from
     /// `peer`. Like a Raft message, it must come from a verified start of a server of this cluster.
-    #[doc(hidden)]
     #[must_use]
     pub fn decide_forwarded(
         &self,

@@ -56,7 +56,6 @@ impl PeerSession {
     }
 
     /// Whether its verification has failed at this address.
-    #[doc(hidden)]
     #[must_use]
     pub fn was_missing_at(&self, address: &str) -> bool {
         self.failed_address.borrow().as_ref().is_some_and(|it| it.address == address)

@@ -154,7 +154,6 @@ impl KnownPeers {
 /// welcome, so that leaders of earlier releases respect it too.
 impl KnownPeers {
     /// For a server that keeps the feature level of its cluster from rising above `hold`.
-    #[doc(hidden)]
     #[must_use]
     pub fn with_hold(hold: Option<FeatureLevel>) -> KnownPeers {
         KnownPeers { own_hold: hold, ..KnownPeers::default() }
@@ -162,7 +161,6 @@ impl KnownPeers {
 
     /// The welcome for another server. Clients get [`LocalServer::welcome`], because they avoid a
     /// server that names a low level.
-    #[doc(hidden)]
     #[must_use]
     pub fn welcome_to_peer(&self, local: &LocalServer<'_>, version: u16) -> Welcome {
         let welcome = local.welcome(version);
@@ -295,7 +293,6 @@ impl KnownPeers {
 
     /// A member was not found at the address in this server's log, and its own log lists it at
     /// another one. This server may have missed an update, so it dials that address too.
-    #[doc(hidden)]
     pub fn add_updated_address(&mut self, member: Member, address: &str) {
         self.reached.remove(&member);
         self.add_address(member, address);

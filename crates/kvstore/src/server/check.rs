@@ -13,7 +13,6 @@ use crate::config::{
 ///
 /// # Errors
 /// A server would not start with this configuration.
-#[doc(hidden)]
 pub fn check_config(config: &Config, id: Option<&str>) -> Result<Vec<String>, ServeError> {
     log_options(config).map_err(|error| ConfigError::Invalid {
         place: config.place_of("wal.segment"),
@@ -63,7 +62,6 @@ pub fn check_config(config: &Config, id: Option<&str>) -> Result<Vec<String>, Se
 ///
 /// # Errors
 /// The server would not start with these files.
-#[doc(hidden)]
 pub fn check_certificates(config: &Config, id: &str) -> Result<CertificateWarnings, ServeError> {
     let Some(tls) = &config.tls else { return Ok(CertificateWarnings::default()) };
     let tls = ServerTls::load(tls, id)?;

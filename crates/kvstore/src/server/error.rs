@@ -136,7 +136,6 @@ impl From<getrandom::Error> for ServeError {
 impl ServeError {
     /// Whether a committed command needs a damaged value. This does not count as
     /// [damage](Self::is_damage), because the next start can request a snapshot.
-    #[doc(hidden)]
     #[must_use]
     pub fn is_unreadable_value(&self) -> bool {
         let ServeError::Fatal(Fatal::Log(LogError::Write(wal::WalError::Job(failure)))) = self

@@ -44,7 +44,6 @@ mod feed;
 mod free_memory;
 mod host;
 mod inbox;
-#[doc(hidden)]
 pub mod layout;
 mod local;
 mod log;
@@ -63,7 +62,6 @@ mod quorum_loss;
 mod rarely;
 mod removal;
 mod replica;
-#[doc(hidden)]
 pub mod root_reset;
 mod scrub;
 mod settings;
@@ -93,40 +91,27 @@ use tokio::sync::Notify;
 use tokio::task::{JoinHandle, spawn_local};
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
-#[doc(hidden)]
 pub use bootstrap::blocked_reason;
-#[doc(hidden)]
 pub use check::{CertificateWarnings, check_certificates, check_config};
 pub use error::ServeError;
-#[doc(hidden)]
 pub use etcd_data::{EtcdData, TAKEOVER_PATH, etcd_cluster_id, takeover_cluster_name};
 pub use events::{EVENT_NAMES, Event, Field};
-#[doc(hidden)]
 pub use events::{Level, LogSubscription, Logger, Record};
 pub use free_memory::Allocator;
-#[doc(hidden)]
 pub use log_owner::refuse_shared_log;
-#[doc(hidden)]
 pub use net::process_limits::raise_file_limit;
-#[doc(hidden)]
 pub use net::{source_address::connect_from, stream_listener::StreamListener};
 pub use options::Exposure;
-#[doc(hidden)]
 pub use options::{HttpLaunch, Launch, MetricsLaunch, TurnRunner};
 pub use quorum_loss::Recovery;
-#[doc(hidden)]
 pub use quorum_loss::prepare_forced_cluster;
-#[doc(hidden)]
 pub use quorum_loss::staging::{Pace, Staging};
-#[doc(hidden)]
 pub use quorum_loss::{
     FirstRevision, FirstRevisionError, NewClusterError, ReservedAddress, RestorePlan, Restored,
     Salvaged, StoppedMember, check_restore_directory, long_revision_warning, prepare_recovery,
     restore, restore_imported, restore_member, restore_with_history,
 };
-#[doc(hidden)]
 pub use taken_id::TakenId;
-#[doc(hidden)]
 pub use tls::StandaloneTls;
 
 use self::error::Failures;

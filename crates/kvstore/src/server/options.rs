@@ -67,7 +67,6 @@ pub struct Launch {
 
 /// Runs each turn of the replica in place of the event loop, so that it can observe the replica and
 /// control its clock.
-#[doc(hidden)]
 pub trait TurnRunner: Send {
     /// Calls [`Driver::turn`] once, at the time `now`, and returns when the next turn is due.
     ///
@@ -83,7 +82,6 @@ pub trait TurnRunner: Send {
 }
 
 /// How a server serves its HTTP address.
-#[doc(hidden)]
 pub struct HttpLaunch {
     /// The address.
     pub address: HttpAddress,
@@ -94,7 +92,6 @@ pub struct HttpLaunch {
 }
 
 /// How a server serves its listener for health checks and metrics.
-#[doc(hidden)]
 pub struct MetricsLaunch {
     /// The addresses to bind.
     pub listen: Vec<HttpUrl>,

@@ -12,11 +12,9 @@
 
 mod action;
 mod alarm;
-#[doc(hidden)]
 pub mod auth;
 pub(crate) mod codec;
 pub mod command;
-#[doc(hidden)]
 pub mod compression;
 mod extension;
 mod fence;
@@ -25,16 +23,12 @@ mod level;
 mod limits;
 mod member_attributes;
 mod mutation;
-#[doc(hidden)]
 pub mod nested;
-#[doc(hidden)]
 pub mod prefix_quota;
 mod range;
 mod reply;
 pub mod txn;
-#[doc(hidden)]
 pub mod upload;
-#[doc(hidden)]
 pub mod usage;
 mod version;
 pub mod watch;
@@ -46,7 +40,6 @@ mod conversion;
 #[cfg(feature = "service")]
 pub(crate) mod cost;
 #[cfg(feature = "service")]
-#[doc(hidden)]
 pub mod counts;
 #[cfg(feature = "service")]
 pub(crate) mod damage;
@@ -87,35 +80,27 @@ mod value_order;
 mod view;
 
 pub use action::{Action, Applied, Rejection};
-#[doc(hidden)]
 pub use alarm::{ALARMS_MAX, Alarm, AlarmKind, Alarms};
 pub use command::{Condition, Operation, SessionId, SessionTag, Undecodable};
-#[doc(hidden)]
 pub use extension::Extension;
 pub use fence::{Fence, ParseFenceError};
-#[doc(hidden)]
 pub use lease::{CHECKPOINT_LEASES_MAX, LeaseCheckpoint};
 pub use lease::{Grant, LEASES_MAX, LeaseId, ParseLeaseIdError, SetLease, Ttl};
 pub use level::FeatureLevel;
 pub use limits::{SessionLimits, StoreLimits};
-#[doc(hidden)]
 pub use member_attributes::{
     CLIENT_URL_BYTES_MAX, CLIENT_URLS_MAX, MEMBER_NAME_BYTES_MAX, MemberAttributes, MemberKey,
     MemberTable, UrlList,
 };
-#[doc(hidden)]
 pub use mutation::{Class, Compaction, Dialect, LogCommand, Mutation, Txn};
 pub use range::{Content, KeyRange, Keys, Order};
 pub use reply::{EntryRef, KeyState, Outcome, Refusal, Reply, Revision};
-#[doc(hidden)]
 pub use version::ValueName;
 pub use version::{HistoryPage, HistoryPosition, KeyVersion, PageBudget};
 
 #[cfg(feature = "service")]
-#[doc(hidden)]
 pub use conversion::{Conversion, ConversionError, HistoryImport};
 #[cfg(feature = "service")]
-#[doc(hidden)]
 pub use history::EventRef;
 #[cfg(feature = "server")]
 pub(crate) use history::VersionLog;
@@ -126,19 +111,14 @@ pub use history::{LoadedPage, SelectedPage};
 #[cfg(feature = "service")]
 pub use lease::{LeaseOrigin, LeaseRecord, LeaseSeed, Leases};
 #[cfg(feature = "service")]
-#[doc(hidden)]
 pub use reading::{ReadError, Reading, Work};
 #[cfg(feature = "service")]
-#[doc(hidden)]
 pub use record::{LoadedRecord, Record};
 #[cfg(feature = "service")]
-#[doc(hidden)]
 pub use result::{WriteError, WriteOutcome, WriteResult};
 #[cfg(feature = "service")]
-#[doc(hidden)]
 pub use select::{Selection, Selector, SortKey};
 #[cfg(feature = "service")]
-#[doc(hidden)]
 pub use snapshot::ImportedState;
 #[cfg(feature = "service")]
 pub(crate) use snapshot::References;
@@ -153,10 +133,8 @@ pub(crate) use tree::{PREFETCHED_MAX, TreePath};
 #[cfg(feature = "service")]
 pub use value::LoadedValues;
 #[cfg(feature = "service")]
-#[doc(hidden)]
 pub use value::{FetchedValues, HasValues, LoadError, LoadedRecords, Unloaded, WantedValues};
 #[cfg(feature = "service")]
-#[doc(hidden)]
 pub use view::ScannedKey;
 #[cfg(feature = "service")]
 pub use view::View;

@@ -15,17 +15,12 @@
 //! Everything is written down byte by byte in `docs/internals/WIRE_PROTOCOL.md`, whose examples a
 //! test reads.
 
-#[doc(hidden)]
 pub mod activity;
 pub mod admin;
-#[doc(hidden)]
 pub mod auth;
-#[doc(hidden)]
 pub mod details;
 #[cfg(feature = "service")]
-#[doc(hidden)]
 pub mod digest;
-#[doc(hidden)]
 pub mod feed;
 pub mod frame;
 pub mod handshake;
@@ -33,28 +28,21 @@ pub mod lease;
 #[cfg(feature = "service")]
 pub mod peer;
 pub mod query;
-#[doc(hidden)]
 pub mod quota;
-#[doc(hidden)]
 pub mod read_txn;
-#[doc(hidden)]
 pub mod relay;
 #[cfg(feature = "service")]
-#[doc(hidden)]
 pub mod repair;
 pub mod request;
 pub mod response;
 #[cfg(feature = "service")]
-#[doc(hidden)]
 pub mod server_report;
 pub mod snapshot;
 #[cfg(test)]
 #[cfg(feature = "service")]
 mod tests;
 pub mod texts;
-#[doc(hidden)]
 pub mod tls;
-#[doc(hidden)]
 pub mod usage;
 
 pub use crate::store::codec::DecodeError;

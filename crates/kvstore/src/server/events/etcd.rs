@@ -20,21 +20,18 @@ pub(in crate::server) fn cluster_mismatch(peer: NodeId) -> Record {
 
 impl Record {
     /// Whether the record exists only for programs that read etcd's log.
-    #[doc(hidden)]
     #[must_use]
     pub fn is_etcd_only(&self) -> bool {
         matches!(self.name, "peer-connected" | "cluster-mismatch")
     }
 
     /// Like [`to_text`](Self::to_text), with etcd's error for the same condition.
-    #[doc(hidden)]
     #[must_use]
     pub fn to_etcd_text(&self) -> String {
         self.to_text() + &self.etcd_error().map(|error| format!(" {{{error}}}")).unwrap_or_default()
     }
 
     /// Like [`to_json`](Self::to_json), with etcd's fields before the others.
-    #[doc(hidden)]
     #[must_use]
     pub fn to_etcd_json(&self) -> String {
         let mut members = Vec::new();

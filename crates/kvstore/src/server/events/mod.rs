@@ -173,7 +173,6 @@ pub enum Event {
 
 impl Event {
     /// The event as a log record.
-    #[doc(hidden)]
     #[must_use]
     pub fn record(&self) -> Record {
         match self {

@@ -48,7 +48,6 @@ pub struct Recovery {
 }
 
 /// What a recovery keeps of the store.
-#[doc(hidden)]
 #[derive(Clone, Debug, Default)]
 #[non_exhaustive]
 pub struct Salvaged {
@@ -78,7 +77,6 @@ pub fn prepare_recovery(
 ///
 /// # Errors
 /// The same as for `prepare_recovery`.
-#[doc(hidden)]
 pub fn prepare_forced_cluster(
     directory: &Path,
     config: &Config,
@@ -164,7 +162,6 @@ impl Recovery {
     }
 
     /// What is kept of the store.
-    #[doc(hidden)]
     #[must_use]
     pub fn salvaged(&self) -> &Salvaged {
         &self.salvaged

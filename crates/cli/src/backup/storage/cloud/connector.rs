@@ -18,6 +18,7 @@ use hyper_util::client::proxy::matcher::Intercept;
 use hyper_util::rt::TokioIo;
 use kvstore::config::system_ca_file;
 use kvstore::tls::{self, PemFile, Remote, Trust};
+use rustls::CertificateError::{BadSignature, UnknownIssuer};
 use rustls::pki_types::ServerName;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio_rustls::TlsConnector;
@@ -153,7 +154,7 @@ impl Connector {
         let cause =
             tls.map_or_else(|| root_cause(error), |it| tls::explain_tls(it, Remote::Server));
         let advice = match (tls, self.proxy.select(uri)) {
-            (Some(rustls::Error::InvalidCertificate(_)), _) if cause.contains("unknown CA") => {
+            (Some(rustls::Error::InvalidCertificate(UnknownIssuer | BadSignature)), _) => {
                 format!("; name its CA with {}", self.ca_variable)
             }
             (Some(rustls::Error::InvalidMessage(_)), _) => "; write http://".to_owned(),
