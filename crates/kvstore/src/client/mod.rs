@@ -27,8 +27,8 @@ macro_rules! report {
 mod admin;
 mod attempts;
 mod call;
-#[cfg(feature = "tls")]
 mod cause;
+#[cfg(feature = "tls")]
 mod certificates;
 mod connect;
 mod connection;
