@@ -65,8 +65,7 @@ pub(crate) async fn serve(
         };
         let is_login = head.uri.path() == "/etcdserverpb.Auth/Authenticate";
         drop(head);
-        let gzip = is_gzip.then(|| worker.gzip.clone());
-        let messages = Messages::new(worker, route, body, gzip);
+        let messages = Messages::new(worker, route, body, is_gzip.then(|| worker.gzip.clone()));
         match dispatch(worker, route, (metadata, caller), messages).await {
             Err(status) if is_login => Err(errors::resumable_login(status, metadata)),
             result => result,

@@ -49,7 +49,8 @@ pub(crate) struct Route {
     /// Whether calls fail below the feature level of etcd's API. Status and health checks do not.
     pub(crate) needs_level: bool,
     /// Whether the handler drops its request before it waits. The request can then be a part of the
-    /// connection's read buffer, which any other handler would keep in memory.
+    /// connection's read buffer, which any other handler would keep in memory. A call that waits
+    /// for a leader before its handler starts keeps it for that time.
     pub(crate) drops_request: bool,
     pub(crate) counts: Arc<CallCounts>,
 }

@@ -150,13 +150,10 @@ impl InFlight {
         operation: &Operation,
         now: Duration,
     ) -> Self {
-        let what = match operation {
-            // With a clone of the command, the service would have to copy its value.
-            Operation::Propose(proposal) if proposal.has_headroom() => {
-                What::Subject(Some(Box::new(Subject::of(operation))))
-            }
-            _ => What::Operation(operation.clone()),
-        };
+        let what = What::Operation(match operation {
+            Operation::Propose(proposal) => Operation::Propose(proposal.outline()),
+            other => other.clone(),
+        });
         InFlight::begin(client, caller, what, (timestamp(now), operation.command_bytes()))
     }
 

@@ -1,4 +1,7 @@
 //! How a request begins, continues and ends.
+//!
+//! Every request leaves through `detach`. `end` also sends its response. `conclude` takes a result
+//! of this server and calls `end`, unless a forwarded request can make another attempt.
 
 use std::time::Duration;
 
@@ -9,7 +12,6 @@ use raft::replica::Token;
 use super::error::ServiceError;
 use super::forward::leader::respond_to_member;
 use super::host::Host;
-use super::proposal::Proposal;
 use super::request::{Access, Admin, Operation, Request, Requester, Routing};
 use super::response::{Response, ResponseBody};
 use super::stage::{Hold, Stage};
@@ -94,7 +96,11 @@ impl<R: Requester> Service<R> {
         match stage {
             Stage::Confirming => host.push(Input::Read(ReadId(key as u64))),
             Stage::AwaitsLeader { .. } => {
-                self.table[key].proposal_mut().into_iter().for_each(Proposal::leave_shared_buffer);
+                if let Some(proposal) = self.table[key].proposal_mut() {
+                    proposal.leave_shared_buffer();
+                    // Another leader may change the values in the meantime.
+                    proposal.checked_values = None;
+                }
             }
             _ => {}
         }

@@ -155,8 +155,21 @@ impl Proposal {
         self.buffer.slice(self.start..)
     }
 
-    /// Whether it can become a log entry without a copy, provided that it has no clone.
-    pub(crate) fn has_headroom(&self) -> bool {
+    /// A clone that suffices to describe the request. That of a put has no value and no reference
+    /// to the buffer, so that the put can still become a log entry without a copy.
+    #[cfg(feature = "server")]
+    pub(crate) fn outline(&self) -> Proposal {
+        let command = self.has_headroom().then(|| Command::decode(self.command()).ok()).flatten();
+        let Some(Command { operation: store::Operation::Set { key, condition, .. }, .. }) = command
+        else {
+            return self.clone();
+        };
+        let operation = store::Operation::Set { key, value: &[], condition };
+        let buffer = Command { session: None, operation }.to_bytes();
+        Proposal { buffer, start: 0, checked_values: None, reads: None, ..*self }
+    }
+
+    fn has_headroom(&self) -> bool {
         self.start > 0
     }
 
@@ -303,7 +316,7 @@ mod tests {
     fn a_put_becomes_a_log_entry_without_a_copy() {
         let envelope = Envelope { is_forwarded: true, ..Envelope::default() };
         let mut proposal = put(tag(1 << 40));
-        let end = proposal.command().as_ptr_range().end;
+        let (end, _outline) = (proposal.command().as_ptr_range().end, proposal.outline());
         assert_eq!(proposal.assemble(Some(&envelope)).as_ptr_range().end, end);
     }
 

@@ -103,8 +103,8 @@ impl<R: Requester> Pending<R> {
 /// requests. Everything here is derived from the entries of the table, by [`Queues::update`].
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct Queues {
-    /// [`Stage::AwaitsAttempt`]. Lease requests come first, so that a keep-alive does not wait for a
-    /// backlog of writes. Retries precede new writes, which may need their room in a session.
+    /// [`Stage::AwaitsAttempt`]. Lease requests come first, so that a keep-alive does not wait for
+    /// a backlog of writes. Retries precede new writes, which may need their room in a session.
     pub(super) attempt: BTreeSet<(bool, u64, Key)>,
     /// [`Stage::AwaitsValues`].
     pub(super) values: BTreeSet<(u64, Key)>,

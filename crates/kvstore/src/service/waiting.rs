@@ -84,8 +84,9 @@ impl<R: Requester> Service<R> {
     pub fn begin_stop(&mut self, host: &mut impl Host) {
         self.is_stopping = true;
         self.admission.queue.extract(|_| true);
-        for key in self.table.keys_where(|it| !it.stage().is_with_replica() && !it.may_be_applied())
-        {
+        // The client of a forwarded lease request can retry it on another server at once.
+        let only_waits = |it: &Pending<R>| it.attempts.is_some() || !it.stage().is_with_replica();
+        for key in self.table.keys_where(|it| only_waits(it) && !it.may_be_applied()) {
             self.end(host, key, Err(ServiceError::shutting_down()));
         }
     }
@@ -119,6 +120,7 @@ impl<R: Requester> Service<R> {
         let timed_out = |message| ServiceError::not_applied(ErrorKind::Timeout, message);
         let error = match (pending.stage(), &pending.attempts) {
             _ if pending.may_be_applied() => refusal::outcome_unknown(host),
+            // A wait for a revision ends with the current view.
             (Stage::AwaitsRevision(_), _) => return self.resume(host, now, key),
             (Stage::AwaitsAdmission { .. }, _) => {
                 refusal::not_admitted(host, "the write has waited too long for its turn")
@@ -165,9 +167,7 @@ impl<R: Requester> Service<R> {
         let Pending { request, arrived, .. } = pending;
         match *pending.stage() {
             _ if matches!(pending.origin, Origin::Ended) => None,
-            _ if now >= request.deadline => Some(Due::Expire),
-            Stage::Confirming | Stage::Replicating { .. } => None,
-            _ if pending.is_cancelled() => Some(Due::Expire),
+            _ if now >= request.deadline || pending.is_cancelled() => Some(Due::Expire),
             Stage::AwaitsAdmission { refuse_at } => {
                 match now >= refuse_at.min(self.end_of_leader_wait(host, request.routing, *arrived))
                 {

@@ -82,7 +82,7 @@ impl View {
     }
 
     /// Every key that a read of the range looks at, without loading values. At an earlier revision,
-    /// any amount of work may lie between two entries, so a server measures its work in these steps.
+    /// any amount of work may lie between two entries, so a server counts these steps.
     pub fn scan_records(
         &self,
         range: &KeyRange,

@@ -130,6 +130,7 @@ impl<R: Requester> Service<R> {
             attempts.undecided.extend(me.map(|me| (attempts.latest, me)));
         }
         if self.survives_failure(host, key, error) {
+            // The same leader would refuse it again now, so that retry waits for the next scan.
             match leader.flatten() == me {
                 true => self.await_result(key, now),
                 false => self.wait(host, key, Stage::AwaitsAttempt),
@@ -185,8 +186,8 @@ impl<R: Requester> Service<R> {
         }
     }
 
-    /// This server has applied an entry of one of its own sessions. If its write is still in flight,
-    /// the entry is one of the undecided attempts.
+    /// This server has applied an entry of one of its own sessions. The completions of a turn are
+    /// handled first, so if the write is still in flight, the entry is an undecided attempt.
     pub(in crate::service) fn on_session_entry_applied(
         &mut self,
         host: &mut impl Host,
