@@ -20,7 +20,7 @@ renew() {
 while :; do
     if "$@" && ! renew; then
         lease=$(kvctl lease grant "$ttl" -o value) &&
-            kvctl -q set --lease "$lease" -- "$key" "$address" || lease=
+            kvctl -q set --lease "$lease" --literal -- "$key" "$address" || lease=
     fi
     sleep $(((ttl + 4) / 5))
 done

@@ -231,6 +231,10 @@ fn a_value_after_the_separator_or_of_a_put_reads_no_file() {
         }
     }
     assert_eq!(stored("kvctl -q cas -- k old @daily"), "@daily");
+    for value in ["@file", "-"] {
+        assert_eq!(stored(&format!("kvctl -q set --literal -- k {value}")), value);
+        assert_eq!(stored(&format!("kvctl -q cas k old {value} --literal")), value);
+    }
     for write in ["set k @file", "set k @file --", "cas k old @file", "txn --text 'set k @file'"] {
         assert_eq!(stored(&format!("kvctl -q {write}")), "secret", "{write}");
     }

@@ -203,7 +203,7 @@ impl<'c> CommandLine<'c> {
 
     /// Whether the last operand is text even if it starts with `@`. A script can then pass a value
     /// without sending one of its files.
-    pub(super) fn has_literal_value(&self) -> bool {
+    pub(super) fn reads_no_file(&self) -> bool {
         let mut from_separator = self.words.iter().skip_while(|(role, _)| *role != Role::Separator);
         self.is_put || from_separator.nth(1).is_some()
     }

@@ -83,7 +83,7 @@ Examples:
   kvctl set motto 'easy to understand'
   kvctl set logo @logo.png              # read the value from a file
   date | kvctl set now -                # read the value from standard input
-  kvctl set -- \"$key\" \"$value\"          # in a script: reads no file
+  kvctl set --literal -- \"$k\" \"$v\"      # in a script: any key and any value
   kvctl set job -- @daily               # a value that starts with @ or -
   kvctl get a -o value | kvctl set b -  # an exact copy (plain get appends a newline)
   kvctl set leader me --if-absent
@@ -95,10 +95,10 @@ of the write is unknown, the command prints a request ID and exits with code 8. 
 --request and that ID; the write is applied at most once.
 
 After --, and with the spelling `put`, no file is read: a value that starts with @ is stored as
-typed, or refused if it names a file. To store any text, pipe it to the value -.
+typed, or refused if it names a file. With --literal, any value is stored as typed.
 
 Empty standard input is an error, so that a failed command before a pipe erases no value. To
-accept it, use @/dev/stdin in place of -.")]
+accept it, use @/dev/stdin in place of -, with `set` and without --.")]
 pub(crate) struct SetArgs {
     /// Key to write
     #[arg(value_parser = values::raw(), add = Completes::Keys)]
@@ -106,6 +106,9 @@ pub(crate) struct SetArgs {
     /// Value to store; - reads it from standard input, and @FILE from a file unless it follows --
     #[arg(allow_negative_numbers = true, value_name = "VALUE|-|@FILE")]
     pub(crate) value: ValueSource,
+    /// Store the value as typed, even if it is - or starts with @
+    #[arg(long)]
+    pub(crate) literal: bool,
     /// Write only if the key does not exist
     #[arg(long, group = "condition")]
     pub(crate) if_absent: bool,
@@ -166,7 +169,7 @@ pub(crate) struct DelArgs {
 #[command(after_help = "\
 Examples:
   kvctl cas d 8 9                       # set d to 9 if it is 8; otherwise exit with code 5
-  kvctl cas -- \"$key\" \"$old\" \"$new\"     # in a script: reads no file")]
+  kvctl cas --literal -- \"$k\" \"$old\" \"$new\"   # in a script: any key and any values")]
 pub(crate) struct CasArgs {
     /// Key to update
     #[arg(value_parser = values::raw(), add = Completes::Keys)]
@@ -177,6 +180,9 @@ pub(crate) struct CasArgs {
     /// New value; - reads it from standard input, and @FILE from a file unless it follows --
     #[arg(allow_negative_numbers = true, value_name = "NEW|-|@FILE")]
     pub(crate) value: ValueSource,
+    /// Store the value as typed, even if it is - or starts with @
+    #[arg(long)]
+    pub(crate) literal: bool,
     #[command(flatten)]
     pub(crate) expiry: ExpiryArgs,
     #[command(flatten)]

@@ -423,8 +423,11 @@ fn matches(parser: clap::Command, line: &CommandLine<'_>) -> Result<ArgMatches, 
         "get" | "history" | "revert" | "watch" if line.has_dashed_bound() => {
             part.mut_arg("range", |range| range.allow_hyphen_values(true))
         }
-        "set" | "cas" if line.has_literal_value() => {
+        "set" | "cas" if line.has_option("literal") => {
             part.mut_arg("value", |value| value.value_parser(values::literal()))
+        }
+        "set" | "cas" if line.reads_no_file() => {
+            part.mut_arg("value", |value| value.value_parser(values::without_files()))
         }
         _ => part,
     });

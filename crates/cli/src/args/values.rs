@@ -41,12 +41,17 @@ impl From<OsString> for ValueSource {
     }
 }
 
-/// A value that is never read from a file.
+/// A value that is stored as typed.
 pub(super) fn literal() -> impl TypedValueParser<Value = ValueSource> {
+    raw().map(ValueSource::Inline)
+}
+
+/// A value that is never read from a file.
+pub(super) fn without_files() -> impl TypedValueParser<Value = ValueSource> {
     OsStringValueParser::new().try_map(|text| match ValueSource::from(text.clone()) {
-        ValueSource::File(path) if is_ambiguous(&path) => Err(
-            "it could be text or the name of a file; pipe the text or the file to the value `-`",
-        ),
+        ValueSource::File(path) if is_ambiguous(&path) => {
+            Err("it could be text or the name of a file; add --literal, or pipe the file to `-`")
+        }
         ValueSource::File(_) => Ok(ValueSource::Inline(text.into_vec().into())),
         other => Ok(other),
     })

@@ -312,8 +312,9 @@ async fn read_value(context: &CommandContext, source: ValueSource) -> Result<Byt
             })?;
             // A command that fails before a pipe prints nothing, and must not erase the value.
             if value.is_empty() {
-                return Err(Failure::usage("standard input is empty; nothing was written")
-                    .hint("to store an empty value, pass '' or @/dev/stdin in place of -"));
+                return Err(Failure::usage("standard input is empty; nothing was written").hint(
+                    "to store an empty value, pass '' in place of -, or @/dev/stdin without --",
+                ));
             }
             Ok(value)
         }
