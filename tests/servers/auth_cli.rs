@@ -137,6 +137,8 @@ fn a_command_can_log_in_without_a_password_in_its_environment() {
     }
     let exported = "KVCTL_USER=ana:ana-secret kvctl lock app/job -- printenv KVCTL_PASSWORD";
     assert_eq!(cluster.sh(exported).expect_code(0).stdout, "ana-secret\n");
+    cluster.sh(r"printf '\357\273\277ana-secret\r\n' > marked").expect_code(0);
+    cluster.sh("KVCTL_PASSWORD_FILE=marked kvctl --user ana get app/a").expect_code(0);
     let missing = cluster.sh("KVCTL_PASSWORD_FILE=missing kvctl --user ana get app/a");
     missing.expect_text(2, "cannot read missing");
 }

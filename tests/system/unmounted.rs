@@ -66,6 +66,11 @@ fn needs_its_disk() {
         (r"/dev/vdb @/a\040b xfs", "", "serve --id s1 --data link/below/s1"),
         ("/dev/vdb @/missing xfs", "", "serve --id s1 --data missing/s1"),
         ("@/disk @/bound none bind", "", "serve --id s1 --data bound"),
+        (
+            "/dev/vdb @/s1 xfs\n@/s1 @/bound none bind",
+            "mount --bind s1 bound",
+            "serve --id s1 --data bound",
+        ),
         (table, "", &format!("{etcd} --data-dir s1")),
         (table, "", &format!("{etcd} --wal-dir s1/wal")),
     ] {

@@ -17,7 +17,7 @@ pub(crate) enum Exit {
     Unreachable,
     /// The key does not exist.
     NotFound,
-    /// The condition of a write did not hold; nothing was written.
+    /// The condition of a write did not hold, or a copy or a revert has skipped keys with a lease.
     ConditionFailed,
     /// A server refused; nothing happened.
     Refused,
@@ -144,7 +144,9 @@ impl Exit {
             Exit::Usage => "invalid arguments or configuration",
             Exit::Unreachable => "no server could be reached; nothing was sent",
             Exit::NotFound => "the key, lease, user or role does not exist",
-            Exit::ConditionFailed => "the condition failed; nothing was written",
+            Exit::ConditionFailed => {
+                "the condition failed and nothing was written, or keys with a lease were skipped"
+            }
             Exit::Refused => "a server rejected the request; nothing was changed",
             Exit::NoLeader => "servers responded, but no leader was found",
             Exit::Unknown => "a write was sent, but its outcome is unknown",

@@ -25,7 +25,7 @@ fn member_is_deleted_copied_and_restored_as_a_whole() {
     let kvctl = |line: &str| machine.kvctl(&format!("-e {peer} --timeout 60s {line}"));
     let has_key = |extra: &str| {
         let server = machine.start(&format!("{flags} {extra}")).ready();
-        let keys = kvctl("export").expect_code(0).stdout;
+        let keys = kvctl("export --skip-leased").expect_code(0).stdout;
         server.stop();
         keys.contains("value")
     };
@@ -107,7 +107,7 @@ fn a_flat_directory_moves_at_the_stop_or_after_a_kill_at_any_step() {
         server.story("data-move-due");
         server.story("fence-exchanged");
         kvctl("set last write");
-        let keys = kvctl("export");
+        let keys = kvctl("export --skip-leased");
         match killed_after {
             None => server.stop(),
             Some(_) => drop(server),
@@ -117,7 +117,7 @@ fn a_flat_directory_moves_at_the_stop_or_after_a_kill_at_any_step() {
             fs::rename(data.join(name), data.join("member/kvctl").join(name)).unwrap();
         }
         let _server = machine.start(&flags_at(host)).ready();
-        assert!(kvctl("export") == keys && keys.contains("third"));
+        assert!(kvctl("export --skip-leased") == keys && keys.contains("third"));
         assert_eq!(names(&data), ["member"]);
     }
 }

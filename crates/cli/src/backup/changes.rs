@@ -139,7 +139,8 @@ impl Reader<'_> {
                 let (revision, time) = (newest.last.revision, local(newest.until_ms));
                 explained(Failure::new(Exit::Refused, "the archive ends before the period does"))
                     .detail(format!("it is complete until {time}, at revision {revision}"))
-                    .hint("choose an earlier period, or check that `kvctl backup run` is running")
+                    .hint("the archive can lag by a minute; omit the bound, retry, or check that `kvctl \
+                         backup run` is running")
             }),
         };
         Ok(Coverage {

@@ -3,10 +3,12 @@
 
 use super::error::Error;
 use crate::client::{PemSource, TlsSources};
-use crate::config::{CONFIG_FILE, CONFIG_VARIABLE, Config, ConfigError, PathTemplate, Transition};
+use crate::config::{
+    CONFIG_FILE, CONFIG_VARIABLE, Config, ConfigError, PathTemplate, Transition, read_text,
+};
 use std::env::VarError;
 use std::fs::{self, File};
-use std::io::{self, ErrorKind, Read};
+use std::io::{ErrorKind, Read};
 use std::path::{Path, PathBuf};
 
 /// The variable that names the CA bundle.
@@ -26,9 +28,6 @@ pub const PLAINTEXT_PASSWORD_VARIABLE: &str = "KVCTL_PLAINTEXT_PASSWORD";
 
 /// How much of an invalid configuration file is searched for a `[tls]` table.
 const SEARCHED_BYTES_MAX: u64 = 1 << 20;
-
-/// How much of a password file is read.
-const PASSWORD_FILE_BYTES_MAX: u64 = 4096;
 
 /// How a configuration file tells clients to connect.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -90,21 +89,23 @@ fn text_of(name: &str) -> Result<Option<String>, Error> {
 /// Returns the password in `KVCTL_PASSWORD`, or else that in the file `KVCTL_PASSWORD_FILE`.
 ///
 /// # Errors
-/// The file cannot be read, or the password is not UTF-8.
+/// The file is unreadable or empty, or the password is not valid text.
 pub fn password_from_env() -> Result<Option<String>, Error> {
     if let Some(password) = text_of(PASSWORD_VARIABLE)? {
         return Ok(Some(password));
     }
     let Some(path) = text_of(PASSWORD_FILE_VARIABLE)? else { return Ok(None) };
-    let text = File::open(&path)
-        .and_then(|file| io::read_to_string(file.take(PASSWORD_FILE_BYTES_MAX)))
-        .map_err(|error| {
-            Error::usage(format!(
-                "cannot read {path}, which {PASSWORD_FILE_VARIABLE} names: {error}; set \
-                 {PASSWORD_VARIABLE} instead"
-            ))
-        })?;
-    Ok(text.lines().next().map(str::to_owned))
+    let unusable = |problem: String| {
+        Error::usage(format!(
+            "{problem}\nhint: correct the file that {PASSWORD_FILE_VARIABLE} names"
+        ))
+    };
+    let text = read_text(Path::new(&path)).map_err(|error| match error {
+        ConfigError::Unreadable { source, .. } => unusable(format!("cannot read {path}: {source}")),
+        other => unusable(other.to_string()),
+    })?;
+    let password = text.lines().next().ok_or_else(|| unusable(format!("{path} is empty")))?;
+    Ok(Some(password.to_owned()))
 }
 
 /// The user and the password in the environment. A password after the name takes precedence.

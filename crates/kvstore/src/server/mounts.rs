@@ -12,11 +12,15 @@ const TABLE: &str = "/etc/fstab";
 /// Fails if `directory` belongs on a file system that should be mounted, and is not.
 pub(super) fn refuse_unmounted(directory: &Path) -> io::Result<()> {
     let table = fs::read(TABLE).unwrap_or_default();
-    let (given, resolved) = (std::path::absolute(directory)?, resolve(directory));
-    // Other mount points are not accessed, because an unreachable network file system would block.
-    let is_above = |it: &Mount| given.starts_with(&it.point) || resolved.starts_with(&it.point);
     let table = String::from_utf8_lossy(&table);
-    match table.lines().filter_map(Mount::parse).filter(is_above).find(|it| it.lacks(&resolved)) {
+    let mounts = Vec::from_iter(table.lines().filter_map(Mount::parse));
+    let above = mounts_above(&mounts, directory)?;
+    // A bind mount shows its source, which may be on a file system that is not mounted.
+    let sources = above.iter().filter_map(|mount| mount.bind_source.as_deref());
+    let unmounted = |path: &Path| {
+        mounts_above(&mounts, path).ok()?.into_iter().find(|mount| mount.lacks(&resolve(path)))
+    };
+    match [directory].into_iter().chain(sources).find_map(unmounted) {
         None => Ok(()),
         Some(Mount { point, .. }) => Err(io::Error::other(format!(
             "it has no data, and {} is not mounted although {TABLE} lists it\nhint: mount it; to \
@@ -24,6 +28,13 @@ pub(super) fn refuse_unmounted(directory: &Path) -> io::Result<()> {
             point.display()
         ))),
     }
+}
+
+/// Other mount points are not accessed, because an unreachable network file system would block.
+fn mounts_above<'m>(mounts: &'m [Mount], directory: &Path) -> io::Result<Vec<&'m Mount>> {
+    let (given, resolved) = (std::path::absolute(directory)?, resolve(directory));
+    let is_above = |it: &&Mount| given.starts_with(&it.point) || resolved.starts_with(&it.point);
+    Ok(mounts.iter().filter(is_above).collect())
 }
 
 /// A line of the table.

@@ -46,7 +46,10 @@ async fn find_removed_files(server: &SharedServer) {
         if let Some(files) = files.filter(|files| files.file_bytes() > 0)
             && let Ok(count @ 1..) = spawn_blocking(move || files.mark_missing()).await
         {
-            let text = format!("value files that were removed, and will be replaced: {count}");
+            let text = format!(
+                "value files that were removed, and will be replaced: {count}; do not stop this \
+                 server before its next snapshot, because it may have the only copy in memory"
+            );
             server.borrow().events.warn("value-damaged", text);
         }
     }

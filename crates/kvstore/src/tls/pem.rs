@@ -154,11 +154,17 @@ impl PemFile {
             return Err(self.error(format!("a section cannot be decoded; {ENCODING_REMEDY}")));
         }
         // The parser's errors would quote the file, which may contain a key.
-        let damaged = |_| self.error("a PEM section is damaged; copy the file again");
+        let damaged = |_| {
+            let mut starts = text.match_indices("-----BEGIN ").filter_map(|(at, _)| text.get(at..));
+            let number = starts.position(|rest| pem::parse(rest).is_err()).unwrap_or(0) + 1;
+            self.error(format!("PEM section number {number} is damaged; copy the file again"))
+        };
         let sections = pem::parse_many(&text).map_err(damaged)?;
         // The parser skips a section whose marker is missing or has typographic dashes, and accepts
         // one that was disabled by a prefix.
-        let count = |marker| text.replace(['–', '—'], "-").matches(marker).count();
+        let plain = text.replace(['–', '—'], "-");
+        let has_label = |rest: &&str| rest.starts_with(|it: char| it.is_ascii_uppercase());
+        let count = |marker| plain.split(marker).skip(1).filter(has_label).count();
         let begun = lines.iter().filter(|it| it.starts_with("-----") && it.contains("-BEGIN "));
         match [count("--BEGIN "), count("--END "), begun.count()] == [sections.len(); 3] {
             true => Ok(sections),

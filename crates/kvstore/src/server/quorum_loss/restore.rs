@@ -61,6 +61,9 @@ pub struct Restored {
 /// It is not empty or cannot be read, or a server would refuse its name.
 pub fn check_restore_directory(directory: &Path) -> Result<(), ServeError> {
     check_directory(directory)?;
+    // A later mount would hide the restored data.
+    let unmounted = |source| ServeError::Data { path: directory.to_path_buf(), source };
+    crate::server::mounts::refuse_unmounted(directory).map_err(unmounted)?;
     let name = |item: io::Result<fs::DirEntry>| Ok(item?.file_name().to_string_lossy().into());
     let names: io::Result<Vec<String>> =
         fs::read_dir(directory).and_then(|items| items.map(name).collect());
