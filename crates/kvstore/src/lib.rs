@@ -96,7 +96,8 @@ pub mod forward;
 #[cfg(feature = "server")]
 #[doc(hidden)]
 pub mod frontend;
-#[cfg(all(test, feature = "service"))]
+#[cfg(test)]
+#[cfg(feature = "service")]
 #[path = "../../../tests/model/src/inline.rs"]
 #[allow(unreachable_pub, reason = "its own package exports it")]
 mod inline;

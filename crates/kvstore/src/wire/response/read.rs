@@ -1,8 +1,10 @@
 //! Answers to reads. Servers encode them straight out of the store, without building the owned
 //! forms that clients decode.
 
+#[cfg(feature = "server")]
+use crate::store::EntryRef;
 use crate::store::codec::{self, DecodeError, Raw};
-use crate::store::{EntryRef, KeyState, KeyVersion, Revision};
+use crate::store::{KeyState, KeyVersion, Revision};
 use crate::wire::frame::{self, FrameError, Kind, Message, RESPONSE_FRAME_BYTES_MAX};
 use bytes::{Bytes, BytesMut};
 use serde::{Deserialize, Serialize};
