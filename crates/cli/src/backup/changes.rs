@@ -139,8 +139,7 @@ impl Reader<'_> {
                 let (revision, time) = (newest.last.revision, local(newest.until_ms));
                 explained(Failure::new(Exit::Refused, "the archive ends before the period does"))
                     .detail(format!("it is complete until {time}, at revision {revision}"))
-                    .hint("the archive can lag by a minute; omit the bound, retry, or check that `kvctl \
-                         backup run` is running")
+                    .hint("the archive can lag by a minute; retry, or check `kvctl backup run`")
             }),
         };
         Ok(Coverage {
