@@ -312,8 +312,8 @@ stage_upgrade() {
 
 # Compiles the Rust programs of the newest release's manual and examples.
 stage_old_programs() {
-    require_release "${RELEASES[0]}"
-    tests/compat/old-programs "${RELEASES[0]}" | count_last_line
+    require_release "$RELEASE"
+    tests/compat/old-programs "$RELEASE" | count_last_line
 }
 
 run_interop() { tests/interop/run "$1"; }

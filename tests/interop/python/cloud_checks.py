@@ -145,6 +145,7 @@ def a_self_signed_certificate_is_trusted_only_if_it_is_named():
     Path("ca.crt").write_text(f"{intact[:200]}\n{intact}")
     with backing_up({**KEYS, "AWS_ENDPOINT_URL": cloud.url, "AWS_CA_BUNDLE": "ca.crt"}):
         archive_a_write(cloud)
+    assert "PEM section number 1 is not a valid certificate" in Path("backup.log").read_text()
     Path("ca.crt").rename("old.crt")
     self_signed_certificate()
     error = reaches({"AWS_ENDPOINT_URL": cloud.url, "AWS_CA_BUNDLE": "ca.crt"})

@@ -30,7 +30,7 @@ pub enum ClientError {
     #[error("{0}")]
     StoreRefused(Refusal),
     /// Servers responded, but no leader was found before the timeout. The call had no effect.
-    /// [`Client::why_no_leader`](super::Client::why_no_leader) returns the reported reasons.
+    /// `Cluster::why_no_leader` returns the reported reasons.
     #[error("{}", no_leader(.servers, *.needed))]
     NoLeader {
         /// The state of each voter, or of each known server if none reported the membership.

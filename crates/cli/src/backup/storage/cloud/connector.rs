@@ -1,7 +1,7 @@
 //! Opens the connections to an object store, with TLS and through a proxy if they are needed.
 
 use std::error::Error;
-use std::io;
+use std::io::{self, Write as _};
 use std::path::PathBuf;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -28,6 +28,7 @@ use super::proxy::{Proxy, host_of, port_of};
 use super::stall::StallGuard;
 use super::{causes, root_cause, variable};
 use crate::failure::Failure;
+use crate::text_lines::read_small_file;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -74,8 +75,19 @@ fn is_forwarded(uri: &Uri, proxy: &Intercept) -> bool {
 /// Uses kvctl's own verifier, which also accepts a server whose certificate is itself in the file.
 fn load_tls(ca_variable: &str) -> Result<TlsConnector, String> {
     let path = variable(ca_variable).map_or_else(system_ca_file, PathBuf::from);
-    let trust = PemFile::read(&path).and_then(|file| Trust::new(&file, None));
-    let trust = trust.map_err(|error| error.to_string())?;
+    let pem = |text: &str| PemFile::from_bytes(path.display().to_string(), text);
+    let text = read_small_file(&path)?;
+    // As in other clients, one damaged certificate of a system's bundle does not stop the backups.
+    let sections = text.split("-----BEGIN ").skip(1).map(|it| format!("-----BEGIN {it}"));
+    let (intact, skipped): (Vec<_>, Vec<_>) =
+        sections.zip(1..).partition(|(section, _)| pem(section).certificates().is_ok());
+    let intact = String::from_iter(intact.into_iter().map(|(section, _)| section));
+    let file = pem(if intact.is_empty() { &text } else { &intact });
+    let trust = Trust::new(&file, None).map_err(|error| error.to_string())?;
+    for (_, number) in skipped {
+        let warning = format!("PEM section number {number} is not a valid certificate");
+        let _ = writeln!(io::stderr(), "warning: {}: {warning}, and is skipped", path.display());
+    }
     let mut config = tls::client_config(&trust, None).map_err(|error| error.to_string())?;
     config.alpn_protocols = vec![b"http/1.1".to_vec()];
     Ok(Arc::new(config).into())
