@@ -146,7 +146,7 @@ func generate(dir string, hosts map[string]string) (Certificates, error) {
 // Generate is like the default Issuer, but each certificate is valid for several IP addresses.
 func Generate(dir string, hosts map[string][]string) (Certificates, error) {
 	paths := KeyPair{filepath.Join(dir, "{id}.crt"), filepath.Join(dir, "{id}.key")}
-	ca, err := issue(paths, "ca", nil, &x509.Certificate{
+	ca, err := Issue(paths, "ca", nil, &x509.Certificate{
 		IsCA: true, KeyUsage: x509.KeyUsageCertSign,
 	})
 	if err != nil {
@@ -157,7 +157,7 @@ func Generate(dir string, hosts map[string][]string) (Certificates, error) {
 		for _, host := range list {
 			addresses = append(addresses, net.ParseIP(host))
 		}
-		_, err := issue(paths, name, ca, &x509.Certificate{
+		_, err := Issue(paths, name, ca, &x509.Certificate{
 			// etcd checks a peer's source address, which is 127.0.0.1 on the loopback interface.
 			IPAddresses: append(addresses, net.IPv4(127, 0, 0, 1)),
 			DNSNames:    []string{"localhost"},
@@ -167,21 +167,25 @@ func Generate(dir string, hosts map[string][]string) (Certificates, error) {
 			return Certificates{}, err
 		}
 	}
-	_, err = issue(paths, "root", ca, &x509.Certificate{
+	_, err = Issue(paths, "root", ca, &x509.Certificate{
 		ExtKeyUsage: []x509.ExtKeyUsage{x509.ExtKeyUsageClientAuth},
 	})
 	return Certificates{paths.Of("ca").Cert, paths, paths, paths.Of("root")}, err
 }
 
-// issue writes a certificate and its key. Without a CA, the certificate is self-signed.
-func issue(paths KeyPair, name string, ca *tls.Certificate, template *x509.Certificate,
+// Issue writes a certificate and its key. Without a CA, the certificate is self-signed. It is valid
+// for a year, unless the template has an end.
+func Issue(paths KeyPair, name string, ca *tls.Certificate, template *x509.Certificate,
 ) (*tls.Certificate, error) {
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	if err != nil {
 		return nil, err
 	}
 	template.Subject.CommonName = name
-	template.NotBefore, template.NotAfter = time.Now().Add(-time.Hour), time.Now().AddDate(1, 0, 0)
+	template.NotBefore = time.Now().Add(-time.Hour)
+	if template.NotAfter.IsZero() {
+		template.NotAfter = time.Now().AddDate(1, 0, 0)
+	}
 	template.KeyUsage |= x509.KeyUsageDigitalSignature
 	template.BasicConstraintsValid = true
 	if ca == nil {
