@@ -24,7 +24,7 @@ var (
 	connections = flag.Int("clients", 1, "the number of connections; above 1 only for watch")
 	callers     = flag.Int("pipeline", 1, "the maximum number of requests in flight")
 	rate        = flag.Int("rate", 0, "requests per second; 0 selects a closed loop")
-	seconds     = flag.Float64("seconds", 2, "how long to measure")
+	seconds     = flag.Float64("seconds", 2, "how long to measure; with --rate, or until SIGUSR1")
 	warmUp      = flag.Float64("warm-up", 0.4, "seconds of load before the measurement")
 	keys        = flag.Int("keys", 100_000, "the number of keys; at least --pipeline")
 	valueBytes  = flag.Int("value-bytes", 100, "the size of a value; at least 11")

@@ -5,6 +5,8 @@ package main
 import (
 	"context"
 	"math/bits"
+	"os"
+	"os/signal"
 	"sync"
 	"sync/atomic"
 	"syscall"
@@ -52,9 +54,17 @@ func (s schedule) due(number int) time.Time {
 	return s.start.Add(time.Duration(number) * time.Second / time.Duration(*rate))
 }
 
-// announce sends the number of each request when it is due.
-func (s schedule) announce(numbers chan<- int) {
+// announce sends the number of each request when it is due. It returns the end of the measurement,
+// which SIGUSR1 brings forward.
+func (s schedule) announce(numbers chan<- int) time.Time {
+	defer close(numbers)
+	stop := make(chan os.Signal, 1)
+	signal.Notify(stop, syscall.SIGUSR1)
+	defer signal.Stop(stop)
 	for number := range s.total() {
+		if len(stop) > 0 {
+			return s.due(number)
+		}
 		// Go's timers can be a millisecond late, which would count as latency.
 		for due := s.due(number); time.Until(due) > 0; {
 			pause := syscall.NsecToTimespec(int64(time.Until(due)))
@@ -62,7 +72,7 @@ func (s schedule) announce(numbers chan<- int) {
 		}
 		numbers <- number
 	}
-	close(numbers)
+	return s.until
 }
 
 // A request gets the number of its caller and, in an open loop, its own number.
@@ -98,8 +108,9 @@ func measure(s schedule, send request) report {
 			}
 		})
 	}
-	s.announce(numbers)
+	until := s.announce(numbers)
 	running.Wait()
+	t.until = until
 	return t.report()
 }
 
