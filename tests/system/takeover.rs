@@ -1,6 +1,7 @@
 //! kvctl takes over the data directories of the `etcd` in `PATH`. The interop suites `takeover` and
 //! `round-trip` add load, crashes and other versions.
 
+mod links;
 mod old_clusters;
 mod values;
 mod way_back;
@@ -72,6 +73,12 @@ pub(crate) fn trials() -> Vec<Trial> {
             old_clusters::restored,
         ),
         trial("takeover::a_stopped_member_returns_to_etcd", no_etcdctl.as_deref(), way_back::run),
+        trial("takeover::the_printed_way_back_works", no_etcdctl.as_deref(), way_back::as_printed),
+        trial("takeover::an_http_proxy_is_refused", etcd, links::http_proxy),
+        trial("takeover::a_certificate_that_names_no_member_is_refused", etcd, links::certificate),
+        trial("takeover::no_fence_without_peer_connections", etcd, links::unconnected_majority),
+        trial("takeover::a_member_that_only_dials_joins", etcd, links::member_that_only_dials),
+        trial("takeover::a_member_that_cannot_dial_joins", etcd, links::member_that_cannot_dial),
     ]
 }
 

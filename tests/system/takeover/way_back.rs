@@ -56,3 +56,42 @@ pub(super) fn run() {
     let write = format!("kvctl -e {peer} set key2 1 --timeout 60s");
     site.sh(&write).expect_text(6, "quota of the prefix k");
 }
+
+/// Two members have taken over and stored a write, and the third one still runs etcd.
+pub(super) fn as_printed() {
+    let mut site = Site::new(3);
+    site.extra[1] = "--wal-dir 'the log'".to_owned();
+    let mut members = site.start_etcd();
+    site.put(0, "value");
+    for member in 0..2 {
+        end(&mut members[member], Signal::KILL);
+        members[member] = site.start("kvctl etcd", member);
+    }
+    members[0].wait_for_text("ready to serve");
+    let last = site.put(0, "last");
+    members.iter_mut().for_each(|member| end(member, Signal::KILL));
+    site.start("kvctl etcd", 0).wait_for_text("which prints the way back to etcd");
+
+    let commands = |member, step: &str| {
+        let printed =
+            site.run("kvctl etcd --unfence", member).expect_text(1, "has finished").stderr;
+        let lines = printed.lines().skip_while(|line| !line.trim_start().starts_with(step)).skip(1);
+        Vec::from_iter(lines.take_while(|line| line.starts_with("    "))).join("\n")
+    };
+    let saved = (0..2).map(|member| {
+        let save = format!("{} -o json && mv back.db {member}.db", commands(member, "2."));
+        let saved = site.sh(&save).expect_code(0).json();
+        (saved["term"].as_u64().unwrap(), saved["index"].as_u64().unwrap(), member)
+    });
+    site.sh(&format!("mv {}.db back.db", saved.max().unwrap().2)).expect_code(0);
+    let restores = [commands(0, "4."), commands(1, "4.")];
+    let (data, url) = (site.path("m2"), site.addresses[2][0]);
+    let shared = restores[0].split_once('\n').unwrap().1;
+    let third = format!("data={} name=m2 url=http://{url}\n{shared}", data.display());
+    restores.iter().chain([&third]).for_each(|restore| drop(site.sh(restore).expect_code(0)));
+
+    let _etcd = site.start_etcd();
+    for member in 0..3 {
+        assert_eq!(site.expect(member, &Value::Null, "last")["revision"], last["revision"]);
+    }
+}

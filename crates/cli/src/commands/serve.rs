@@ -33,6 +33,9 @@ use crate::platform;
 use crate::quote::quoted;
 use crate::signals::{EarlySignals, ServerSignal, ServerSignals};
 
+/// Several elections fit into this time.
+const READY_WITHIN: Duration = Duration::from_secs(15);
+
 /// A server as a command line describes it.
 pub(crate) struct Server {
     pub(crate) args: ServeArgs,
@@ -52,6 +55,8 @@ pub(crate) struct Server {
     pub(crate) turn_runner: Option<NewTurnRunner>,
     /// What the server tells members that still have etcd's data, as JSON.
     pub(crate) takeover: Option<String>,
+    /// It is logged if the server is not ready after [`READY_WITHIN`].
+    pub(crate) advice_if_unready: Option<Record>,
     pub(crate) level_hold: Option<FeatureLevel>,
 }
 
@@ -86,6 +91,7 @@ pub(crate) fn run(
         started_when: StartedWhen::Listening,
         turn_runner,
         takeover: None,
+        advice_if_unready: None,
         level_hold: level_hold(FeatureLevel::BASE)?,
         args,
     };
@@ -127,7 +133,8 @@ pub(crate) fn serve(
     (launch.level_hold, launch.build_commit) = (server.level_hold, crate::version::commit());
     launch.turn_runner = server.turn_runner.map(|new| new(logger.clone(), &launch.config));
     if started_when == StartedWhen::Ready {
-        let announce = Arc::clone(&observer).announcing_readiness(logger.clone());
+        let announce =
+            Arc::clone(&observer).announcing_readiness(logger.clone(), server.advice_if_unready);
         launch.on_start = Some(Box::new(announce));
     }
     let notified = Arc::clone(&observer);
@@ -260,12 +267,21 @@ impl Observer {
     }
 
     /// Returns the function that starts a task which reports when the server is ready.
-    fn announcing_readiness(self: Arc<Self>, logger: Logger) -> impl FnOnce(Handle) + Send {
+    fn announcing_readiness(
+        self: Arc<Self>,
+        logger: Logger,
+        advice: Option<Record>,
+    ) -> impl FnOnce(Handle) + Send {
         const MESSAGE: &str = "ready to serve client requests";
         move |handle| {
             tokio::spawn(async move {
                 // The sender belongs to `self`, so waiting cannot fail.
                 let _ = self.has_listened.subscribe().wait_for(|has_listened| *has_listened).await;
+                if let Some(advice) = advice
+                    && tokio::time::timeout(READY_WITHIN, readiness::wait(&handle)).await.is_err()
+                {
+                    logger.log(advice);
+                }
                 if readiness::wait(&handle).await {
                     logger.log(Record::new(Level::Info, "ready", MESSAGE));
                     self.manager.iter().for_each(|manager| manager.on_ready(MESSAGE));

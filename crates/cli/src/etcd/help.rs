@@ -20,7 +20,8 @@ Until then, etcd can be started on it again. See MIGRATION.md in the manual.
       convert the large values while etcd is running, to shorten the takeover, and exit
   --unfence
       let etcd start again after a takeover that has not finished, and exit; first stop kvctl on
-      all members, and then run this on each of them before you start any
+      all members, and then run this on each of them before you start any; after a finished
+      takeover, it prints the commands that return to etcd
   --print-config
       print the equivalent configuration for `kvctl serve`, and exit
   --version

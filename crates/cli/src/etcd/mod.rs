@@ -37,6 +37,7 @@ mod translation;
 mod tuning;
 mod urls;
 mod values;
+mod way_back;
 mod yaml;
 
 use std::ffi::OsString;
@@ -139,6 +140,7 @@ fn start(flags: Settings) -> Result<(), Failure> {
     let config = config.map_err(|error| hints::failure(error.into(), &translation))?;
     warnings.extend(force_new::apply(&translation, &config)?);
     let early = EarlySignals::hold();
+    takeover::announce(&translation.settings)?;
     let hints = Hints::new(&translation.cluster);
     let mut args = std::mem::take(&mut translation.args);
     args.io_threads = io_threads()?;
@@ -155,6 +157,7 @@ fn start(flags: Settings) -> Result<(), Failure> {
         started_when: StartedWhen::Ready,
         turn_runner: None,
         takeover,
+        advice_if_unready: takeover::advice_if_stranded(&translation.settings)?,
         level_hold,
         args,
     };

@@ -6,10 +6,12 @@ use std::path::{Path, PathBuf};
 
 use indicatif::{ProgressBar, ProgressStyle};
 use kvstore::config::Config;
-use kvstore::server::{StandaloneTls, check_certificates};
+use kvstore::server::{Level, Record, StandaloneTls, check_certificates};
 use kvstore::store::Ttl;
 use migration::names::DEFAULT_NAME;
-use migration::takeover::{self, Error, Flags, Identity, Options, Progress, Takeover};
+use migration::takeover::{
+    self, Announcement, Error, Flags, Identity, Options, Progress, Takeover,
+};
 use nix::unistd::{Uid, setgid, setuid};
 
 use super::cluster::data_directory;
@@ -17,7 +19,7 @@ use super::directory::{Contents, Membership};
 use super::settings::Settings;
 use super::translation::Translation;
 use super::urls::PeerListeners;
-use super::{hints, log};
+use super::{hints, log, way_back};
 use crate::commands::startup::Reporter;
 use crate::exit::Exit;
 use crate::failure::Failure;
@@ -107,7 +109,39 @@ pub(super) fn prepare(settings: &Settings) -> Result<(), Failure> {
 /// `--unfence`.
 pub(super) fn unfence(settings: &Settings) -> Result<(), Failure> {
     let options = options(settings)?;
-    print_text(&(block_on(async { Ok(takeover::unfence(&options, settings).await?) })? + "\n"))
+    let unfenced = block_on(async { Ok(takeover::unfence(&options, settings).await) })?;
+    let message = unfenced.map_err(|error| {
+        let steps = match &error {
+            Error::Finished(_, Some(way_back)) => way_back::steps(&options, way_back),
+            _ => String::new(),
+        };
+        steps.lines().fold(Failure::from(error), Failure::verbatim)
+    })?;
+    print_text(&(message + "\n"))
+}
+
+/// Tells the members that are replaced later about the takeover, on a thread next to the server.
+pub(super) fn announce(settings: &Settings) -> Result<(), Failure> {
+    // The server reports what is wrong with its certificates.
+    let Ok(Some(announcement)) = Announcement::new(&options(settings)?, settings) else {
+        return Ok(());
+    };
+    let run = move || {
+        block_on(async {
+            announcement.run().await;
+            Ok(())
+        })
+    };
+    let spawned = std::thread::Builder::new().name("takeover".to_owned()).spawn(run);
+    Ok(spawned.map(drop)?)
+}
+
+/// What the server logs if it does not become ready.
+pub(super) fn advice_if_stranded(settings: &Settings) -> Result<Option<Record>, Failure> {
+    const TEXT: &str = "this member has not become ready since its start, and not all members have \
+        joined since the takeover. If they cannot connect, stop kvctl and run `kvctl etcd \
+        --unfence` with etcd's flags, which prints the way back to etcd";
+    Ok(options(settings)?.is_rollout_open().then(|| Record::new(Level::Warn, "takeover", TEXT)))
 }
 
 fn options(settings: &Settings) -> Result<Options, Failure> {
@@ -120,7 +154,6 @@ fn options(settings: &Settings) -> Result<Options, Failure> {
         ttl_min: ttl_min(settings),
         peers_have_tls: peers.has_tls,
         peer_addresses: peers.bound_addresses(),
-        plaintext_peer_addresses: peers.plaintext,
     })
 }
 

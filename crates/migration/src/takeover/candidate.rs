@@ -31,6 +31,8 @@ const PRESENCE_INTERVAL: Duration = Duration::from_millis(200);
 pub(super) struct Candidate<'a> {
     pub(super) voter: &'a Voter,
     pub(super) peers: &'a Peers,
+    /// The members whose votes it requests.
+    pub(super) partners: Vec<Peer>,
     pub(super) campaign: Campaign,
 }
 
@@ -40,10 +42,10 @@ impl Candidate<'_> {
         let Candidate { voter, peers, .. } = self;
         let (ballot, me, origin) =
             (self.campaign.ballot, voter.record().me(), voter.record().origin);
-        let waiting = Vec::from_iter(peers.waiting().into_iter().map(|(peer, _)| peer));
+        let partners = std::mem::take(&mut self.partners);
         let prepare = Request::Prepare(ballot, self.campaign.rank, voter.record().accepted_end());
         let ask = async |peer| (peer, peers.call(peer, origin, prepare.clone()).await);
-        let mut votes: FuturesUnordered<_> = waiting.iter().map(ask).collect();
+        let mut votes: FuturesUnordered<_> = partners.iter().map(ask).collect();
         let mut promised = Vec::new();
         while !self.campaign.may_propose() {
             let Some((peer, vote)) = votes.next().await else {
@@ -67,7 +69,7 @@ impl Candidate<'_> {
         let proposals = promised.map(async |(peer, vote)| {
             (peer, propose((voter, peers), (peer, vote), ballot, (&plan, &store)).await)
         });
-        let mut results = std::pin::pin!(proposals.buffer_unordered(waiting.len().max(1)));
+        let mut results = std::pin::pin!(proposals.buffer_unordered(partners.len().max(1)));
         let mut problems = Vec::new();
         while !self.campaign.is_decided() {
             match results.next().await {
@@ -80,7 +82,7 @@ impl Candidate<'_> {
         }
         voter.learn(&plan)?;
         let announce = |peer| peers.call(peer, origin, Request::Decided(plan.clone()));
-        let _ = timeout(ANNOUNCE_TIMEOUT, join_all(waiting.iter().map(announce))).await;
+        let _ = timeout(ANNOUNCE_TIMEOUT, join_all(partners.iter().map(announce))).await;
         Ok(Ok(()))
     }
 

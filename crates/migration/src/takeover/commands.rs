@@ -1,13 +1,16 @@
 //! `--check` and `--unfence`.
 
-use kvstore::config::format_size as size;
+use futures_util::future::join_all;
+use kvstore::config::{Url, format_size as size};
 use kvstore::escape::visible_short;
 use kvstore::server::{Pace, Staging, StandaloneTls};
 
-use super::error::Error;
+use super::error::{Error, WayBack};
 use super::launch::{Flags, Identity, Options};
+use super::links::rehearsal;
 use super::messages::{Peer, Record};
-use super::peers::{Peers, Seen};
+use super::peers::{Peers, Seen, decision};
+use super::plan::server_id_of;
 use super::source::Lock;
 use super::survey::{Need, Survey};
 
@@ -43,6 +46,9 @@ pub async fn check(
     let warnings = survey.warnings().into_iter().chain(survey.relay_warnings(flags, tls.as_ref()));
     lines.extend(warnings.map(|text| format!("warning: {text}")));
     survey.verdict()?;
+    if decision(&seen).is_none() {
+        check_links(flags, &survey.record).await?;
+    }
     let failing = seen.iter().filter(|(_, it)| matches!(it, Seen::Absent(_) | Seen::Conflict(_)));
     let names = Vec::from_iter(failing.map(|(peer, _)| visible_short(peer.name.as_bytes())));
     if !names.is_empty() {
@@ -50,6 +56,25 @@ pub async fn check(
     }
     lines.push("kvctl can take over this member".to_owned());
     Ok(())
+}
+
+/// Finds what would keep the servers from connecting, as far as that is possible next to etcd.
+async fn check_links(flags: &dyn Flags, record: &Record) -> Result<(), Error> {
+    if record.acceptor.quorums().is_met_by(&[record.me()].into()) {
+        return Ok(());
+    }
+    let peers = Peers::new(&load_tls(flags, record)?);
+    let proxied = join_all(record.members.iter().map(async |peer| {
+        peers.is_behind_http_proxy(peer).await.then(|| visible_short(peer.name.as_bytes()))
+    }));
+    let proxied = Vec::from_iter(proxied.await.into_iter().flatten());
+    if !proxied.is_empty() {
+        return Err(Error::Proxied(proxied));
+    }
+    let scratch = tempfile::tempdir().map_err(Error::system)?;
+    let (config, state) = (flags.configure(&Identity::of(record))?, scratch.path().join("state"));
+    let problem = rehearsal(&config, record, (scratch.path(), &state))?.certificate_problem().await;
+    problem.map_or(Ok(()), |problem| Err(Error::Certificate(problem)))
 }
 
 /// Adds the lines about the data and the members.
@@ -114,8 +139,11 @@ fn describe((needed, found): Need, found_is: &str) -> String {
 pub async fn unfence(options: &Options, flags: &dyn Flags) -> Result<String, Error> {
     let directory = options.directory();
     let (member, record) = (directory.member.display(), directory.read_record()?);
+    let finished = |name| {
+        Error::Finished(name, record.as_ref().map(|record| Box::new(way_back(options, record))))
+    };
     if options.has_server() || record.as_ref().is_some_and(|record| record.decided.is_some()) {
-        return Err(Error::Finished("this member".to_owned()));
+        return Err(finished("this member".to_owned()));
     }
     if !directory.is_fenced() {
         return match directory.has_database() {
@@ -127,14 +155,14 @@ pub async fn unfence(options: &Options, flags: &dyn Flags) -> Result<String, Err
     if lock.is_etcd_running {
         return Err(Error::Running("this member".to_owned()));
     }
-    let others = match record {
-        Some(record) => probe(flags, &record).await?,
+    let others = match &record {
+        Some(record) => probe(flags, record).await?,
         None => Vec::new(),
     };
     for (peer, seen) in others {
         let name = visible_short(peer.name.as_bytes());
         match seen {
-            Seen::Decided(_) => return Err(Error::Finished(name)),
+            Seen::Decided(_) => return Err(finished(name)),
             Seen::Waiting(_) | Seen::Conflict(_) => return Err(Error::Running(name)),
             Seen::Absent(_) | Seen::Etcd => {}
         }
@@ -143,6 +171,23 @@ pub async fn unfence(options: &Options, flags: &dyn Flags) -> Result<String, Err
     Ok(format!(
         "{member} belongs to etcd again; start etcd only after this has succeeded on every member"
     ))
+}
+
+fn way_back(options: &Options, record: &Record) -> WayBack {
+    let members = record.decided.as_ref().map_or(&record.members, |plan| &plan.members);
+    let voters = || members.iter().filter(|peer| !peer.is_learner);
+    let urls = |peer: &Peer| match peer.peer_urls.as_slice() {
+        // The first release with a takeover has stored only the address.
+        [] => {
+            vec![Url { has_tls: options.peers_have_tls, address: peer.address.clone() }.to_string()]
+        }
+        urls => urls.to_vec(),
+    };
+    WayBack {
+        voters: voters().map(|peer| (server_id_of(peer, members), urls(peer))).collect(),
+        me: voters().position(|peer| peer.id == record.me()),
+        is_installed: options.has_server() || record.is_installed,
+    }
 }
 
 async fn probe(flags: &dyn Flags, record: &Record) -> Result<Vec<(Peer, Seen)>, Error> {

@@ -67,6 +67,11 @@ impl Directory {
         layout::is_fenced(&self.member) && self.retired().join("snap").is_dir()
     }
 
+    /// Whether the server has completed the fence, which it does once every member runs kvctl.
+    pub(super) fn has_final_fence(&self) -> bool {
+        self.member.join("wal").join(FENCE_LOG).exists()
+    }
+
     /// Whether etcd's database is here, fenced or not.
     pub(super) fn has_database(&self) -> bool {
         let is_placeholder = layout::is_fenced(&self.member) && !self.is_fenced();

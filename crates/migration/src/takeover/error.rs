@@ -31,6 +31,15 @@ pub enum Error {
     /// The members with these names do not respond, or have other data.
     #[error("this member can be taken over, but not {}", .0.join(" and "))]
     OthersFail(Vec<String>),
+    /// The members with these names are behind an HTTP proxy.
+    #[error("an HTTP proxy is in front of the peer URL of {}", .0.join(" and "))]
+    Proxied(Vec<String>),
+    /// The servers of the other members would refuse this one's certificate, for this reason.
+    #[error("the other members would refuse this one: {0}")]
+    Certificate(String),
+    /// HTTP gets through to this member, but the server's dialer fails for this reason.
+    #[error("kvctl's peer protocol does not reach this member: {0}")]
+    Unreachable(String),
     /// `--force-new-cluster` was added after the fence.
     #[error("this member has begun a takeover with others")]
     ForcedTooLate,
@@ -55,9 +64,10 @@ pub enum Error {
     /// The directory of the server was created, and is gone.
     #[error("{} has lost its identity file", .0.display())]
     LostServer(PathBuf),
-    /// The fence must stay, because this member knows the result.
+    /// The fence must stay, because this member knows the result. The way back is known if the
+    /// record of the takeover exists.
     #[error("the takeover has finished on {0}, so etcd's files may lack writes")]
-    Finished(String),
+    Finished(String, Option<Box<WayBack>>),
     /// The fence must stay, because this member takes part in the takeover.
     #[error("kvctl is running on {0}")]
     Running(String),
@@ -73,6 +83,17 @@ pub enum Error {
     /// The system has refused a socket, a thread or the directory of the server.
     #[error("{0}")]
     System(String),
+}
+
+/// What a restore for etcd needs to know about a cluster that has been taken over.
+#[derive(Clone, Debug)]
+pub struct WayBack {
+    /// The unique name and the peer URLs of each voter.
+    pub voters: Vec<(String, Vec<String>)>,
+    /// The position of this member among them, unless it is a learner.
+    pub me: Option<usize>,
+    /// Whether this member's data is in the directory of a server, from which it can be saved.
+    pub is_installed: bool,
 }
 
 impl Error {
@@ -105,8 +126,17 @@ impl Error {
             }
             Error::InUse(_) => "hint: stop that program first",
             Error::OthersFail(_) => {
-                "hint: repair or remove them, or the cluster may be unavailable until more of the \
-                 others run kvctl"
+                "hint: repair or remove them, or replace them last; otherwise the cluster may be \
+                 unavailable until more of the others run kvctl"
+            }
+            Error::Proxied(_) | Error::Unreachable(_) => {
+                "hint: kvctl's peers do not speak HTTP, so a proxy must forward TCP, as nginx's \
+                 `stream` and HAProxy's `mode tcp` do\nhint: if this concerns only a minority of \
+                 the voters, replace etcd on the others first"
+            }
+            Error::Certificate(_) => {
+                "hint: issue a peer certificate for the host of this member's peer URL, or set \
+                 --peer-cert-allowed-cn on all members"
             }
             Error::ForcedTooLate => "hint: first run `kvctl etcd --unfence` with the same flags",
             Error::MembersChanged => {
@@ -133,9 +163,10 @@ impl Error {
                  replace this member with `etcdctl member remove` and `add`",
                 parent(path)
             ),
-            Error::Finished(_) => {
-                "nothing was changed\nhint: start kvctl on all members; to return to etcd, use \
-                 `etcdctl snapshot save` and `etcdutl snapshot restore`"
+            Error::Finished(_, Some(_)) => "nothing was changed",
+            Error::Finished(_, None) => {
+                "nothing was changed\nhint: start kvctl on all members, or follow \"Go back to \
+                 etcd\" in docs/operating/MIGRATION.md"
             }
             Error::Running(_) => "nothing was changed\nhint: stop kvctl on all members first",
             Error::Preparing(_) => {

@@ -28,8 +28,6 @@ pub struct Options {
     pub peers_have_tls: bool,
     /// The addresses of the peer listeners.
     pub peer_addresses: Vec<String>,
-    /// Those of them without TLS.
-    pub plaintext_peer_addresses: Vec<String>,
 }
 
 /// Who the server of this member will be.
@@ -74,6 +72,12 @@ impl Options {
     pub(super) fn has_server(&self) -> bool {
         let identities = [&self.data, &self.directory().kvctl()].map(|it| it.join("identity"));
         identities.iter().any(|path| path.symlink_metadata().is_ok())
+    }
+
+    /// Whether this member has taken over, and has not yet seen all others run a server.
+    #[must_use]
+    pub fn is_rollout_open(&self) -> bool {
+        self.is_fenced() && !self.directory().has_final_fence()
     }
 
     /// Whether etcd can no longer start, because a takeover has begun.

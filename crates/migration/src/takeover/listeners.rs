@@ -17,7 +17,9 @@ use hyper::service::service_fn;
 use hyper::{Method, Request, Response, StatusCode};
 use hyper_util::rt::{TokioIo, TokioTimer};
 use kvstore::config::{HttpUrl, Scheme, ServerConfig, socket_path};
-use kvstore::server::{StandaloneTls, StreamListener, TAKEOVER_PATH, raise_file_limit};
+use kvstore::server::{
+    Greeting, Rehearsal, StandaloneTls, StreamListener, TAKEOVER_PATH, raise_file_limit,
+};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::{JoinSet, spawn_blocking, spawn_local};
@@ -47,7 +49,8 @@ pub(super) struct Ports {
     options: Options,
     clients: Vec<HttpUrl>,
     metrics: Vec<HttpUrl>,
-    tls: Rc<StandaloneTls>,
+    tls: StandaloneTls,
+    pub(super) rehearsal: Rc<Rehearsal>,
     relay_tls: Option<Rc<AddedTls>>,
 }
 
@@ -55,7 +58,7 @@ impl Ports {
     pub(super) fn new(
         options: &Options,
         server: Option<&ServerConfig>,
-        tls: StandaloneTls,
+        (tls, rehearsal): (StandaloneTls, Rehearsal),
     ) -> Ports {
         let tcp =
             |urls: &[HttpUrl]| Vec::from_iter(urls.iter().filter(|url| !url.is_unix).cloned());
@@ -64,7 +67,8 @@ impl Ports {
             clients: tcp(server.map_or(&[], ServerConfig::http_listeners)),
             metrics: tcp(server.map_or(&[], |server| &server.metrics_listen)),
             relay_tls: AddedTls::new(&tls).map(Rc::new),
-            tls: Rc::new(tls),
+            tls,
+            rehearsal: Rc::new(rehearsal),
         }
     }
 
@@ -85,11 +89,10 @@ impl Ports {
             relays.spawn_local(accept_all(bind(&url.address).await?, serve));
         }
         for address in &self.options.peer_addresses {
-            let (voter, tls) = (Rc::clone(voter), Rc::clone(&self.tls));
-            let tls =
-                Some(tls).filter(|_| !self.options.plaintext_peer_addresses.contains(address));
+            let listener = (address.clone(), Rc::clone(&self.rehearsal));
+            let state = (Rc::clone(voter), Rc::clone(peers));
             let serve =
-                move |socket, source| serve_peer(socket, source, tls.clone(), Rc::clone(&voter));
+                move |socket, source| serve_peer((socket, source), listener.clone(), state.clone());
             spawn_local(accept_all(bind(address).await?, serve));
         }
         for url in &self.metrics {
@@ -155,14 +158,13 @@ fn reply(status: StatusCode, body: impl Into<Bytes>) -> Reply {
     response
 }
 
-/// The other side must be one that etcd or the server would accept as a peer.
+/// The server's own listener decides who may connect.
 async fn serve_peer(
-    socket: TcpStream,
-    source: SocketAddr,
-    tls: Option<Rc<StandaloneTls>>,
-    voter: Rc<Voter>,
+    connection: (TcpStream, SocketAddr),
+    (listen, rehearsal): (String, Rc<Rehearsal>),
+    (voter, peers): (Rc<Voter>, Rc<Peers>),
 ) -> io::Result<()> {
-    let respond = async |request| match respond_to_peer(request, &voter).await {
+    let respond = async |request| match respond_to_peer(request, &voter, &peers).await {
         Ok(Some(json)) => reply(StatusCode::OK, json),
         // etcd's members send their messages here. To them, 403 and 410 mean "removed".
         Ok(None) => reply(
@@ -171,29 +173,34 @@ async fn serve_peer(
         ),
         Err(error) => reply(StatusCode::INTERNAL_SERVER_ERROR, error.to_string()),
     };
-    let Some(tls) = tls else { return serve_http(socket, &respond).await };
-    let config = tls.for_accepting_peers().ok_or(io::ErrorKind::Unsupported)?;
-    let socket = timeout(READ_TIMEOUT, TlsAcceptor::from(config).accept(socket)).await??;
-    let chain = socket.get_ref().1.peer_certificates().unwrap_or_default().to_vec();
-    let members = Vec::from_iter(voter.record().members.iter().flat_map(|it| it.addresses()));
-    match tls.check_peer(chain, source, &members).await {
-        Ok(()) => serve_http(socket, &respond).await,
-        Err(why) => {
-            serve_http(socket, async |_| reply(StatusCode::UNAUTHORIZED, why.clone())).await
+    match rehearsal.accept(connection, &listen).await? {
+        Greeting::Http(socket, Ok(())) => serve_http(socket, &respond).await?,
+        Greeting::Http(socket, Err(why)) => {
+            serve_http(socket, async |_| reply(StatusCode::UNAUTHORIZED, why.clone())).await?;
         }
+        Greeting::Member(id) if voter.record().known_members().any(|peer| peer.id == id) => {
+            peers.callers.send_if_modified(|callers| callers.insert(id));
+        }
+        Greeting::Member(_) | Greeting::Other => {}
     }
+    Ok(())
 }
 
 /// Returns `None` for a request that does not belong to a takeover.
-async fn respond_to_peer(request: Request<Incoming>, voter: &Voter) -> io::Result<Option<Vec<u8>>> {
+async fn respond_to_peer(
+    request: Request<Incoming>,
+    voter: &Voter,
+    peers: &Peers,
+) -> io::Result<Option<Vec<u8>>> {
     let (head, body) = request.into_parts();
     // A web page must not reach a peer port on a loopback address.
     let rest =
         head.uri.path().strip_prefix(TAKEOVER_PATH).filter(|_| !head.headers.contains_key(ORIGIN));
     let plan = rest.and_then(|rest| u64::from_str_radix(rest.strip_prefix('/')?, 16).ok());
     Ok(Some(match (head.method, rest, plan) {
-        (Method::GET, Some(""), _) => serde_json::to_vec(&voter.record().report())?,
-        (Method::PUT, Some(""), _) => {
+        (Method::GET, Some(""), _) => serde_json::to_vec(&voter.record().report(peers.reached()))?,
+        // A candidate of an earlier release does not wait for the rehearsal.
+        (Method::PUT, Some(""), _) if voter.is_fenced() || !peers.reached().is_empty() => {
             let body =
                 timeout(READ_TIMEOUT, Limited::new(body, MESSAGE_BYTES_MAX).collect()).await?;
             let call = serde_json::from_slice(&body.map_err(io::Error::other)?.to_bytes())?;

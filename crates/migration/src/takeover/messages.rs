@@ -9,6 +9,8 @@
 //!
 //! Members of different releases may take over together, so fields can only be added.
 
+use std::collections::BTreeSet;
+
 use kvstore::config::{Url, is_loopback};
 use kvstore::store::Revision;
 use raft::takeover::{Acceptor, Ballot, LogEnd, MemberId, Quorums, Rank, Status, Value};
@@ -141,6 +143,13 @@ impl Record {
         self.acceptor.status().member
     }
 
+    /// The members by the accepted plan, and the further ones in this member's log.
+    pub(super) fn known_members(&self) -> impl Iterator<Item = &Peer> {
+        let planned = self.acceptor.accepted().into_iter().flat_map(|plan| &plan.members);
+        let mut ids = BTreeSet::new();
+        planned.chain(&self.members).filter(move |peer| ids.insert(peer.id))
+    }
+
     /// Whether etcd has committed an entry that a state which ends at `end` lacks. That happens if
     /// etcd has run again after `--unfence`, and the member with that state was left out.
     pub(super) fn is_ahead_of(&self, end: LogEnd) -> bool {
@@ -152,19 +161,29 @@ impl Record {
         self.acceptor.accepted().map(|plan| plan.etcd_end)
     }
 
-    pub(super) fn report(&self) -> Report {
+    pub(super) fn report(&self, reached: BTreeSet<MemberId>) -> Report {
+        let standing = Standing { status: self.acceptor.status(), reached: Some(reached) };
         match &self.decided {
             Some(plan) => Report::Decided(plan.clone()),
-            None => Report::Waiting(self.origin, self.acceptor.status(), self.accepted_end()),
+            None => Report::Waiting(self.origin, standing, self.accepted_end()),
         }
     }
+}
+
+/// What the others need to know about a waiting member to choose a candidate.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Standing {
+    #[serde(flatten)]
+    pub(super) status: Status,
+    /// The members that its server's dialer has reached last time. Earlier releases omit this.
+    pub(super) reached: Option<BTreeSet<MemberId>>,
 }
 
 /// What a member says about itself.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) enum Report {
     /// The last field is the end of the state that it has accepted.
-    Waiting(Origin, Status, Option<LogEnd>),
+    Waiting(Origin, Standing, Option<LogEnd>),
     Decided(Plan),
 }
 

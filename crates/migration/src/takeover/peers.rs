@@ -1,7 +1,7 @@
 //! Requests to the peer ports of the other members, and what was last seen there.
 
 use std::cell::RefCell;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
 use std::io::{self, Read};
 use std::net::IpAddr;
@@ -17,19 +17,22 @@ use hyper::client::conn::http1::handshake;
 use hyper::header::HOST;
 use hyper::{Method, Response, StatusCode};
 use hyper_util::rt::TokioIo;
-use kvstore::server::{StandaloneTls, TAKEOVER_PATH, connect_from};
+use kvstore::server::{DialError, StandaloneTls, TAKEOVER_PATH, connect_from};
 use kvstore::tls::server_name;
 use raft::takeover::{MemberId, Status};
-use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
+use tokio::sync::watch;
 use tokio::task::spawn_blocking;
 use tokio::time::timeout;
 use tokio_rustls::TlsConnector;
 
-use super::messages::{Call, Origin, Peer, Plan, Record, Report, Request, Vote};
+use super::messages::{Call, Origin, Peer, Plan, Record, Report, Request, Standing, Vote};
 
 /// No message is larger. A plan with the most members and the longest URLs has about 600 kB.
 pub(super) const MESSAGE_BYTES_MAX: usize = 1 << 20;
 
+/// A name server may respond only to the second attempt, after five seconds each.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(12);
 const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
 /// A call waits for a few syncs of the other member's disk.
 const CALL_TIMEOUT: Duration = Duration::from_secs(10);
@@ -54,7 +57,7 @@ pub(super) enum Seen {
     /// etcd, with the same cluster ID.
     Etcd,
     /// kvctl, which waits for the takeover.
-    Waiting(Status),
+    Waiting(Standing),
     /// kvctl, with data that cannot be compared with this member's, and how it differs.
     Conflict(&'static str),
     /// kvctl, which knows the result.
@@ -89,18 +92,29 @@ pub(super) struct Peers {
     pub(super) seen: RefCell<BTreeMap<MemberId, (Peer, Seen)>>,
     /// For the members that run etcd, the result of the last [`Peers::is_etcd_serving`].
     pub(super) serving: RefCell<BTreeMap<MemberId, bool>>,
+    /// The result of the last dial with the server's protocol: to each member that waits, and from
+    /// this one to itself.
+    pub(super) dials: RefCell<BTreeMap<MemberId, Result<(), DialError>>>,
+    /// The members that have connected with that protocol.
+    pub(super) callers: watch::Sender<BTreeSet<MemberId>>,
 }
 
 impl Peers {
     pub(super) fn new(tls: &StandaloneTls) -> Peers {
         let (tls, source) = (tls.for_dialing_peers().map(TlsConnector::from), tls.source_address());
-        Peers { tls, source, seen: RefCell::default(), serving: RefCell::default() }
+        let (seen, serving, dials, callers) = Default::default();
+        Peers { tls, source, seen, serving, dials, callers }
+    }
+
+    /// The members whose last dial has succeeded.
+    pub(super) fn reached(&self) -> BTreeSet<MemberId> {
+        self.dials.borrow().iter().filter(|(_, dial)| dial.is_ok()).map(|(id, _)| *id).collect()
     }
 
     /// The members that wait for the takeover.
     pub(super) fn waiting(&self) -> Vec<(Peer, Status)> {
         let waiting = |(peer, seen): &(Peer, Seen)| match seen {
-            Seen::Waiting(status) => Some((peer.clone(), *status)),
+            Seen::Waiting(standing) => Some((peer.clone(), standing.status)),
             _ => None,
         };
         self.seen.borrow().values().filter_map(waiting).collect()
@@ -113,9 +127,7 @@ impl Peers {
     }
 
     pub(super) async fn probe(&self, peer: &Peer, record: &Record) -> Seen {
-        let seen = timeout(PROBE_TIMEOUT, self.try_probe(peer, record)).await;
-        let seen = seen.unwrap_or_else(|elapsed| Err(elapsed.into()));
-        seen.unwrap_or_else(|error| {
+        self.try_probe(peer, record).await.unwrap_or_else(|error| {
             Seen::Absent(format!("does not respond at {}: {error}", peer.address))
         })
     }
@@ -123,9 +135,9 @@ impl Peers {
     async fn try_probe(&self, peer: &Peer, record: &Record) -> io::Result<Seen> {
         let origin = record.origin;
         let other = |what| Seen::Absent(format!("is not at {}, which {what}", peer.address));
-        let response = self.send(peer, (Method::GET, TAKEOVER_PATH), whole(Vec::new())).await?;
+        let response = self.get(peer, TAKEOVER_PATH).await?;
         if response.status() == StatusCode::NOT_FOUND {
-            let members = self.send(peer, (Method::GET, "/members"), whole(Vec::new())).await?;
+            let members = self.get(peer, "/members").await?;
             let id = members.headers().get("x-etcd-cluster-id").and_then(|id| id.to_str().ok());
             let is_same =
                 id.and_then(|id| u64::from_str_radix(id, 16).ok()) == Some(origin.cluster);
@@ -136,7 +148,7 @@ impl Peers {
             });
         }
         Ok(match decode(&response)? {
-            Some(Report::Waiting(theirs, status, _))
+            Some(Report::Waiting(theirs, Standing { status, .. }, _))
                 if (theirs.cluster, status.member) != (origin.cluster, peer.id) =>
             {
                 other("belongs to another member")
@@ -147,7 +159,7 @@ impl Peers {
             Some(Report::Waiting(.., Some(end))) if record.is_ahead_of(end) => {
                 Seen::Conflict(OUTDATED)
             }
-            Some(Report::Waiting(_, status, _)) => Seen::Waiting(status),
+            Some(Report::Waiting(_, standing, _)) => Seen::Waiting(standing),
             Some(Report::Decided(plan)) if plan.origin == origin => Seen::Decided(plan),
             Some(Report::Decided(plan)) if plan.origin.cluster == origin.cluster => {
                 Seen::Conflict(origin.conflict_with(plan.origin))
@@ -162,17 +174,38 @@ impl Peers {
     /// certificate, but this path of the peer port makes such a read too. etcd 3.4 lacks it, and
     /// counts as serving whenever it responds.
     pub(super) async fn is_etcd_serving(&self, peer: &Peer) -> bool {
-        let request = self.send(peer, (Method::GET, "/downgrade/enabled"), whole(Vec::new()));
-        let status = timeout(PROBE_TIMEOUT, request).await.map(|it| it.map(|it| it.status()));
-        matches!(status, Ok(Ok(StatusCode::OK | StatusCode::NOT_FOUND)))
+        let status = self.get(peer, "/downgrade/enabled").await.map(|it| it.status());
+        matches!(status, Ok(StatusCode::OK | StatusCode::NOT_FOUND))
+    }
+
+    /// Whether an HTTP proxy is in front of every URL of a member that responds. This works while
+    /// the member runs etcd.
+    pub(super) async fn is_behind_http_proxy(&self, peer: &Peer) -> bool {
+        // Only the first HTTP server on the way responds to these bytes. A proxy that also forwards
+        // TCP passes them on, as it would the server's protocol.
+        const NOT_HTTP: &[u8] = b"\0\0\0\x7f kvctl looks for an HTTP proxy\r\n\r\n";
+        let ask = async |address| {
+            let mut socket = self.connect(address, peer.has_tls()).await.ok()?;
+            socket.write_all(NOT_HTTP).await.and(socket.flush().await).ok()?;
+            let (mut input, mut response) = (socket.take(4096), Vec::new());
+            // What has arrived before an error is enough.
+            let _ = timeout(PROBE_TIMEOUT, input.read_to_end(&mut response)).await;
+            // The responses of Go's HTTP server, and of a waiting member of an earlier release.
+            let members = [&b"\r\n\r\n400 Bad Request"[..], b"\r\n\r\n"];
+            Some(response.starts_with(b"HTTP/") && !members.iter().any(|it| response.ends_with(it)))
+        };
+        let results = join_all(peer.addresses().map(ask)).await;
+        results.contains(&Some(true)) && !results.contains(&Some(false))
     }
 
     /// Returns `None` if the member does not respond.
     pub(super) async fn call(&self, peer: &Peer, origin: Origin, request: Request) -> Option<Vote> {
         let body = whole(serde_json::to_vec(&Call { origin, to: peer.id, request }).ok()?);
-        let response =
-            timeout(CALL_TIMEOUT, self.send(peer, (Method::PUT, TAKEOVER_PATH), body)).await;
-        decode(&response.ok()?.ok()?).ok()
+        decode(&self.send(peer, (Method::PUT, TAKEOVER_PATH), body, CALL_TIMEOUT).await.ok()?).ok()
+    }
+
+    async fn get(&self, peer: &Peer, path: &str) -> io::Result<Response<Bytes>> {
+        self.send(peer, (Method::GET, path), whole(Vec::new()), PROBE_TIMEOUT).await
     }
 
     /// Sends a state to this path below that of the takeover. The caller limits the time.
@@ -186,35 +219,34 @@ impl Peers {
             spawn_blocking(move || read(file)).await?
         });
         let target = format!("{TAKEOVER_PATH}/{target}");
-        decode(
-            &self
-                .send(peer, (Method::PUT, &target), BodyExt::boxed(StreamBody::new(chunks)))
-                .await?,
-        )
+        let body = BodyExt::boxed(StreamBody::new(chunks));
+        decode(&self.send(peer, (Method::PUT, &target), body, Duration::MAX).await?)
     }
 
+    /// `limit` begins once there is a connection.
     async fn send(
         &self,
         peer: &Peer,
         (method, path): (Method, &str),
         body: Body,
+        limit: Duration,
     ) -> io::Result<Response<Bytes>> {
         let request =
             hyper::Request::builder().method(method).uri(path).header(HOST, &peer.address);
         let request = request.body(body).map_err(io::Error::other)?;
         let dials = peer.addresses().map(|at| Box::pin(self.connect(at, peer.has_tls())));
         let socket = select_ok(dials).await?.0;
-        exchange(socket, request).await
+        timeout(limit, exchange(socket, request)).await?
     }
 
     async fn connect(&self, address: String, has_tls: bool) -> io::Result<Box<dyn Socket>> {
-        let socket = connect_from(self.source, &address).await?;
+        let socket = timeout(CONNECT_TIMEOUT, connect_from(self.source, &address)).await??;
         if !has_tls {
             return Ok(Box::new(socket));
         }
         let tls = self.tls.as_ref().ok_or_else(|| io::Error::other("it needs --peer-cert-file"))?;
         let host = server_name(&address).ok_or(io::ErrorKind::InvalidInput)?;
-        Ok(Box::new(tls.connect(host, socket).await?))
+        Ok(Box::new(timeout(PROBE_TIMEOUT, tls.connect(host, socket)).await??))
     }
 }
 

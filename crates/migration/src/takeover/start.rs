@@ -11,6 +11,7 @@ use tokio::task::LocalSet;
 use super::candidate::off_thread;
 use super::error::Error;
 use super::launch::{Flags, Identity, OnProgress, Options, Progress};
+use super::links::rehearsal;
 use super::listeners::Ports;
 use super::messages::{Plan, Record};
 use super::peers::{self, Peers};
@@ -41,7 +42,7 @@ pub fn finish(options: &Options) -> Result<Option<String>, Error> {
     }
     let removed = directory.remove_converted();
     removed.map_err(|error| Error::file("write to", &directory.member, &error))?;
-    Ok(serde_json::to_string(&record.report()).ok())
+    Ok(serde_json::to_string(&record.report(Default::default())).ok())
 }
 
 /// The result of the survey, or what an earlier process has stored.
@@ -117,11 +118,13 @@ impl Takeover {
         let Surveyed { record, own, messages } = surveyed;
         messages.iter().for_each(|(level, text)| progress(Progress::Log(*level, text)));
         let peers = Rc::new(Peers::new(&tls));
-        let ports = Ports::new(&options, config.server(&Identity::of(&record).id).ok(), tls);
         let voter = Rc::new(Voter::new(options.directory(), Arc::clone(&states.0), record));
         let steps = async {
             let plan = match own {
-                Ok(own) => waiting::until_decided((&voter, &peers), own, &ports, progress).await?,
+                Ok(own) => {
+                    let ports = ports(&options, &config, &voter.record(), tls)?;
+                    waiting::until_decided((&voter, &peers), own, &ports, progress).await?
+                }
                 // The data of this member is not needed if the others have finished without it.
                 Err(refusal) => {
                     let record = voter.record().clone();
@@ -135,6 +138,19 @@ impl Takeover {
         };
         LocalSet::new().run_until(steps).await
     }
+}
+
+fn ports(
+    options: &Options,
+    config: &Config,
+    record: &Record,
+    tls: StandaloneTls,
+) -> Result<Ports, Error> {
+    let directory = options.directory();
+    let scratch = directory.temporary_directory();
+    let scratch = scratch.map_err(|error| Error::file("write to", &directory.member, &error))?;
+    let rehearsal = rehearsal(config, record, (&options.data, scratch.path()))?;
+    Ok(Ports::new(options, config.server(&Identity::of(record).id).ok(), (tls, rehearsal)))
 }
 
 fn configure(

@@ -46,3 +46,16 @@ fn a_member_is_not_fenced_for_a_plan_after_which_etcd_has_continued() {
         assert_eq!((vote.is_granted, voter.directory.is_fenced()), (is_granted, is_granted));
     }
 }
+
+#[test]
+fn a_report_is_compatible_with_earlier_releases() {
+    use raft::takeover::{Acceptor, LogEnd, Quorums, Status};
+
+    use super::messages::{Plan, Standing};
+
+    let status = Acceptor::<Plan>::new(u64::MAX, LogEnd::default(), Quorums(Vec::new())).status();
+    let current = serde_json::to_string(&Standing { status, reached: Some([1].into()) }).unwrap();
+    assert_eq!(serde_json::from_str::<Status>(&current).unwrap(), status);
+    let earlier = serde_json::from_str(&serde_json::to_string(&status).unwrap());
+    assert_eq!(Standing { status, reached: None }, earlier.unwrap());
+}

@@ -6,20 +6,23 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use kvstore::escape::visible_short;
-use kvstore::server::Level;
+use kvstore::server::{DialError, Level, Rehearsal};
 use raft::takeover::MemberId;
-use tokio::task::{spawn_blocking, spawn_local};
-use tokio::time::sleep;
+use tokio::task::{JoinSet, spawn_blocking, spawn_local};
+use tokio::time::{sleep, timeout};
 
 use super::candidate::Candidate;
 use super::error::Error;
 use super::launch::{OnProgress, Progress};
+use super::links;
 use super::listeners::Ports;
 use super::messages::{Peer, Plan};
 use super::peers::{OUTDATED, Peers, Seen, decision};
 use super::voter::Voter;
 
 const PROBE_INTERVAL: Duration = Duration::from_millis(200);
+/// How long a member that is slow to respond for the first time may delay the takeover.
+const FIRST_PROBE_TIMEOUT: Duration = Duration::from_secs(3);
 const RETRY_DELAY: Duration = Duration::from_millis(500);
 
 pub(super) async fn until_decided(
@@ -31,6 +34,7 @@ pub(super) async fn until_decided(
     let mut relays = ports.serve(voter, peers).await?;
     let (mut probed, mut reported) = (BTreeSet::new(), String::new());
     let (mut was_ready, mut is_unloaded) = (false, false);
+    spawn_local(follow_self(Rc::clone(voter), Rc::clone(peers), Rc::clone(&ports.rehearsal)));
     loop {
         voter.check().and_then(|()| voter.states.check())?;
         let learned = decision(peers.seen.borrow().values());
@@ -43,34 +47,32 @@ pub(super) async fn until_decided(
         }
         for peer in others(voter).into_iter().filter(|peer| probed.insert(peer.id)) {
             spawn_local(follow_health(peer.clone(), Rc::clone(voter), Rc::clone(peers)));
-            spawn_local(follow(peer, Rc::clone(voter), Rc::clone(peers)));
+            spawn_local(follow(
+                peer,
+                Rc::clone(voter),
+                Rc::clone(peers),
+                Rc::clone(&ports.rehearsal),
+            ));
         }
         // A member that has not been probed yet may have conflicting data.
         let is_complete = peers.seen.borrow().len() == probed.len();
         let has_conflict =
             peers.seen.borrow().values().any(|(_, seen)| matches!(seen, Seen::Conflict(_)));
-        let statuses = Vec::from_iter(peers.waiting().into_iter().map(|(_, status)| status));
-        let campaign = voter.update(|it| {
-            (is_complete && !has_conflict).then(|| it.acceptor.campaign(&statuses))?
-        })?;
-        if let Some(campaign) = campaign {
-            relays.abort_all();
-            progress(Progress::Log(
-                Level::Info,
-                "a majority runs kvctl, and this member has the latest data; etcd can no longer \
-                 start here",
-            ));
-            if let Err(why) = (Candidate { voter, peers, campaign }).run(own.clone()).await? {
-                progress(Progress::Log(
-                    Level::Warn,
-                    &format!("the takeover will be retried: {why}"),
-                ));
-                sleep(RETRY_DELAY).await;
-            }
+        if is_complete
+            && !has_conflict
+            && campaign((voter, peers), &own, &mut relays, progress).await?
+        {
             continue;
         }
+        let own_dial = peers.dials.borrow().get(&voter.record().me()).cloned();
+        if let Some(Err(DialError::Refused(why))) = &own_dial
+            && is_complete
+            && !voter.is_fenced()
+        {
+            return Err(Error::Unreachable(why.clone()));
+        }
         let text = describe(voter, peers, has_conflict);
-        if is_complete && is_health_known(voter, peers) {
+        if is_complete && own_dial.is_some() && is_health_known(voter, peers) {
             if !std::mem::replace(&mut is_unloaded, true) {
                 // The next turn of this loop reports a failure.
                 let states = Arc::clone(&voter.states);
@@ -89,19 +91,70 @@ pub(super) async fn until_decided(
     }
 }
 
-/// The other members by the accepted plan, and by this member's log.
-fn others(voter: &Voter) -> Vec<Peer> {
-    let record = voter.record();
-    let planned = record.acceptor.accepted().into_iter().flat_map(|plan| &plan.members);
-    planned.chain(&record.members).filter(|peer| peer.id != record.me()).cloned().collect()
+/// Runs a ballot if this member is the candidate, and returns whether it was.
+async fn campaign(
+    (voter, peers): (&Voter, &Peers),
+    own: &Option<Plan>,
+    relays: &mut JoinSet<()>,
+    progress: OnProgress<'_>,
+) -> Result<bool, Error> {
+    let Some(partners) = links::partners(&voter.record(), peers) else { return Ok(false) };
+    let (partners, statuses): (Vec<_>, Vec<_>) = partners.into_iter().unzip();
+    let Some(campaign) = voter.update(|it| it.acceptor.campaign(&statuses))? else {
+        return Ok(false);
+    };
+    relays.abort_all();
+    progress(Progress::Log(
+        Level::Info,
+        "a majority runs kvctl, and this member has the latest data; etcd can no longer start here",
+    ));
+    if let Err(why) = (Candidate { voter, peers, partners, campaign }).run(own.clone()).await? {
+        progress(Progress::Log(Level::Warn, &format!("the takeover will be retried: {why}")));
+        sleep(RETRY_DELAY).await;
+    }
+    Ok(true)
 }
 
-async fn follow(peer: Peer, voter: Rc<Voter>, peers: Rc<Peers>) {
+fn others(voter: &Voter) -> Vec<Peer> {
+    let record = voter.record();
+    record.known_members().filter(|peer| peer.id != record.me()).cloned().collect()
+}
+
+async fn follow(peer: Peer, voter: Rc<Voter>, peers: Rc<Peers>, rehearsal: Rc<Rehearsal>) {
+    let (record, mut callers) = (voter.record().clone(), peers.callers.subscribe());
+    let probe = async {
+        loop {
+            let seen = peers.probe(&peer, &record).await;
+            if matches!(seen, Seen::Waiting(_)) {
+                let dial = rehearsal.dial(peer.id, &peer.address).await;
+                peers.dials.borrow_mut().insert(peer.id, dial);
+            } else {
+                peers.dials.borrow_mut().remove(&peer.id);
+            }
+            peers.seen.borrow_mut().insert(peer.id, (peer.clone(), seen));
+            voter.changed.notify_one();
+            // Clients are waiting if a new caller completes the majority.
+            let _ = timeout(PROBE_INTERVAL, callers.changed()).await;
+        }
+    };
+    let stop_waiting = async {
+        sleep(FIRST_PROBE_TIMEOUT).await;
+        let seen = Seen::Absent(format!("has not responded at {} yet", peer.address));
+        peers.seen.borrow_mut().entry(peer.id).or_insert((peer.clone(), seen));
+        voter.changed.notify_one();
+    };
+    tokio::join!(probe, stop_waiting);
+}
+
+async fn follow_self(voter: Rc<Voter>, peers: Rc<Peers>, rehearsal: Rc<Rehearsal>) {
     let record = voter.record().clone();
     loop {
-        let seen = peers.probe(&peer, &record).await;
-        peers.seen.borrow_mut().insert(peer.id, (peer.clone(), seen));
+        let dial = links::dial_self(&record, (&peers, &rehearsal)).await;
+        peers.dials.borrow_mut().insert(record.me(), dial.clone());
         voter.changed.notify_one();
+        if dial.is_ok() {
+            return;
+        }
         sleep(PROBE_INTERVAL).await;
     }
 }
@@ -130,20 +183,23 @@ fn is_health_known(voter: &Voter, peers: &Peers) -> bool {
     })
 }
 
-/// Whether a rollout should replace the next member. With an even number of voters, there is a step
-/// at which neither program has a majority, and only the next member ends the outage.
+/// Whether a rollout should replace the next member. With an even number of voters, or a member
+/// that is reachable in only one direction, there is a step at which neither program has a
+/// majority, and only the next member ends the outage.
 pub(super) fn is_ready(voter: &Voter, peers: &Peers) -> bool {
     let (seen, record) = (peers.seen.borrow(), voter.record());
-    let running = |wanted: fn(&Seen) -> bool| {
-        seen.iter().filter(move |(_, (_, seen))| wanted(seen)).map(|(id, _)| *id)
-    };
-    let kvctl = running(|it| matches!(it, Seen::Waiting(_))).chain([record.me()]);
-    let (kvctl, quorums) = (BTreeSet::from_iter(kvctl), record.acceptor.quorums());
-    let is_completed_by = |next| quorums.is_met_by(&kvctl.iter().copied().chain([next]).collect());
-    let has_all = seen.values().all(|(_, seen)| matches!(seen, Seen::Etcd | Seen::Waiting(_)));
-    let has_majority = quorums.is_met_by(&kvctl) || etcd_majority(voter, peers).is_some();
-    let is_tie = has_all && !voter.is_fenced() && !has_majority;
-    etcd_has_quorum(voter, peers) || is_tie && running(|it| *it == Seen::Etcd).any(is_completed_by)
+    let (me, quorums, reached) = (record.me(), record.acceptor.quorums(), peers.reached());
+    let is_linked = |id: &MemberId| links::is_linked(&record, peers, me, *id);
+    let waiting = peers.waiting().into_iter().map(|(peer, _)| peer.id);
+    let kvctl = BTreeSet::from_iter(waiting.filter(is_linked).chain([me]));
+    let etcd = seen.iter().filter(|(_, (_, seen))| *seen == Seen::Etcd).map(|(id, _)| *id);
+    let (etcd, callers) = (BTreeSet::from_iter(etcd), peers.callers.borrow());
+    let is_completed_by = |next: &MemberId| quorums.is_met_by(&(&kvctl | &[*next].into()));
+    let is_present = |id| [&etcd, &kvctl, &reached, &callers].iter().any(|it| it.contains(id));
+    let has_majority = quorums.is_met_by(&kvctl) || quorums.is_met_by(&etcd);
+    let is_tie = seen.keys().all(is_present) && !voter.is_fenced() && !has_majority;
+    reached.contains(&me)
+        && (etcd_has_quorum(voter, peers) || is_tie && etcd.iter().any(is_completed_by))
 }
 
 /// Whether the members that run etcd can still serve the clients of this one.
@@ -161,13 +217,16 @@ fn etcd_majority(voter: &Voter, peers: &Peers) -> Option<BTreeSet<MemberId>> {
 }
 
 fn describe(voter: &Voter, peers: &Peers, has_conflict: bool) -> String {
-    let seen = peers.seen.borrow();
-    let members = seen
-        .values()
-        .map(|(peer, seen)| format!("{} {}", visible_short(peer.name.as_bytes()), seen.describe()));
-    let members = Vec::from_iter(members).join("; ");
-    let kvctl = peers.waiting().into_iter().map(|(peer, _)| peer.id).chain([voter.record().me()]);
-    if !has_conflict && voter.record().acceptor.quorums().is_met_by(&kvctl.collect()) {
+    let (seen, record) = (peers.seen.borrow(), voter.record());
+    let mut members = Vec::from_iter(seen.values().map(|seen| {
+        let name = visible_short(seen.0.name.as_bytes());
+        format!("{name} {}", links::describe(&record, peers, seen))
+    }));
+    if let Some(Err(error)) = peers.dials.borrow().get(&record.me()) {
+        members.push(format!("kvctl's peer protocol does not reach this member: {error}"));
+    }
+    let members = members.join("; ");
+    if !has_conflict && links::partners(&record, peers).is_some() {
         return format!(
             "a majority runs kvctl ({members}); waiting for the member with the latest data"
         );
@@ -191,5 +250,10 @@ fn describe(voter: &Voter, peers: &Peers, has_conflict: bool) -> String {
              etcd here again"
         }
     };
-    format!("waiting until a majority of the voters runs kvctl ({members}). {state}")
+    let kvctl = peers.waiting().into_iter().map(|(peer, _)| peer.id).chain([record.me()]);
+    let goal = match !has_conflict && record.acceptor.quorums().is_met_by(&kvctl.collect()) {
+        true => "can connect to each other",
+        false => "runs kvctl",
+    };
+    format!("waiting until a majority of the voters {goal} ({members}). {state}")
 }

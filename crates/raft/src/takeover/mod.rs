@@ -63,6 +63,40 @@ impl Quorums {
         };
         !self.0.is_empty() && self.0.iter().all(is_met)
     }
+
+    /// Those of `others` that share a quorum with `member` in which every two members are linked.
+    /// Returns `None` if there is no such quorum, without which a new cluster may have no leader.
+    ///
+    /// A member that campaigns only among these does not wait for a better candidate that cannot
+    /// win. Any quorum is safe.
+    #[must_use]
+    pub fn partners(
+        &self,
+        member: MemberId,
+        others: &BTreeSet<MemberId>,
+        is_linked: &dyn Fn(MemberId, MemberId) -> bool,
+    ) -> Option<BTreeSet<MemberId>> {
+        let linked = Vec::from_iter(others.iter().copied().filter(|it| is_linked(member, *it)));
+        let is_partner = |other: &MemberId| self.can_grow(&[member, *other], &linked, is_linked);
+        let partners = BTreeSet::from_iter(linked.iter().copied().filter(is_partner));
+        (!partners.is_empty() || self.is_met_by(&[member].into())).then_some(partners)
+    }
+
+    /// Whether some of `others` make `group` a quorum in which every two members are linked.
+    fn can_grow(
+        &self,
+        group: &[MemberId],
+        others: &[MemberId],
+        is_linked: &dyn Fn(MemberId, MemberId) -> bool,
+    ) -> bool {
+        let fits = |other: &MemberId| group.iter().all(|it| it != other && is_linked(*it, *other));
+        let fitting = Vec::from_iter(others.iter().copied().filter(fits));
+        self.is_met_by(&group.iter().chain(&fitting).copied().collect())
+            && fitting.split_first().is_none_or(|(next, rest)| {
+                self.can_grow(&[group, &[*next]].concat(), rest, is_linked)
+                    || self.can_grow(group, rest, is_linked)
+            })
+    }
 }
 
 /// A state that a member proposes.

@@ -301,3 +301,29 @@ fn one_state_is_decided_and_has_every_committed_entry() {
         "only {decided_under_faults} runs decide under faults"
     );
 }
+
+/// Compares the search with the definition, for all links among five members.
+#[test]
+fn partners_share_a_quorum_in_which_all_members_are_linked() {
+    let pairs = Vec::from_iter((0..5).flat_map(|one| (0..one).map(move |other| (other, one))));
+    let groups = (0..32).map(|bits| BTreeSet::from_iter((0..5).filter(|it| bits >> it & 1 == 1)));
+    let groups = Vec::from_iter(groups.filter(|group| group.contains(&0)));
+    for voters in
+        [&[&[0, 1, 2, 3, 4][..]][..], &[&[0]], &[&[1, 2, 3]], &[&[0, 1, 2], &[0, 1, 2, 3]]]
+    {
+        let quorums = Quorums(voters.iter().map(|it| it.iter().copied().collect()).collect());
+        for links in 0..1 << pairs.len() {
+            let is_linked = |one: MemberId, other: MemberId| {
+                let pair = pairs.iter().position(|it| *it == (one.min(other), one.max(other)));
+                pair.is_none_or(|pair| links >> pair & 1 == 1)
+            };
+            let is_usable = |group: &&BTreeSet<MemberId>| {
+                let all = || group.iter().copied();
+                quorums.is_met_by(group) && all().all(|one| all().all(|it| is_linked(one, it)))
+            };
+            let mut expected = groups.iter().filter(is_usable).cloned().reduce(|a, b| &a | &b);
+            expected.iter_mut().for_each(|members| _ = members.remove(&0));
+            assert_eq!(quorums.partners(0, &(1..5).collect(), &is_linked), expected, "{links:b}");
+        }
+    }
+}

@@ -1,6 +1,8 @@
 //! Accepts connections, of clients and of other servers alike, and learns from the first frame
 //! which they are. The listener reads little, and not for long, before that.
 
+pub(in crate::server) mod greeting;
+
 use std::io;
 use std::net::SocketAddr;
 use std::rc::Rc;

@@ -16,6 +16,7 @@
 //! - `relocate.rs` lets a server come back whose address has changed.
 //! - `overview.rs` exchanges the reports of the cluster overview (`report_cache.rs`), and
 //!   `activity.rs` those of `kvctl top`.
+//! - `rehearsal.rs` tests the connections of a takeover's members, before their servers exist.
 //! - `relay.rs` has the connections over which a member relays its clients.
 //! - `repair.rs` fetches and serves copies of damaged values.
 //! - `snapshots.rs` has the connections for snapshots (`snapshot_channel.rs`).
@@ -37,6 +38,7 @@ pub(super) mod outbound;
 mod overview;
 mod own_address;
 pub(super) mod reachability;
+pub(super) mod rehearsal;
 pub(super) mod relay;
 pub(super) mod relocate;
 mod relocation;
