@@ -30,11 +30,15 @@ use verify::trials::{Trial, missing, trial};
 const KVCTL: &str = env!("CARGO_BIN_EXE_kvctl-under-test");
 const LIMIT: Duration = Duration::from_secs(60);
 const UNCHANGED: &str = "etcd's files are unchanged";
+/// kvctl as on a file system without `RENAME_EXCHANGE`. With `-D`, it stays the child process.
+const WITHOUT_EXCHANGE: &str = "strace -D -f -qq -o /dev/null -e trace=renameat2 \
+                                -e inject=renameat2:error=EINVAL kvctl etcd";
 
 pub(crate) fn trials() -> Vec<Trial> {
     let missing = missing(&["etcd"]);
     let etcd = missing.as_deref();
     let no_etcdctl = verify::trials::missing(&["etcd", "etcdctl"]);
+    let no_strace = verify::trials::missing(&["etcd", "strace"]);
     let no_v2_api = etcd.or_else(|| (!has_v2_api()).then_some("needs etcd 3.4 or 3.5"));
     vec![
         trial("takeover::a_rollout_keeps_the_history_and_the_ids", etcd, rollout),
@@ -42,7 +46,11 @@ pub(crate) fn trials() -> Vec<Trial> {
         trial("takeover::half_of_the_voters_are_ready_for_the_next", etcd, tie),
         trial("takeover::readiness_follows_the_health_of_etcd", etcd, readiness),
         trial("takeover::a_full_disk_is_refused", etcd.or(cannot_mount()), full_disk),
-        trial("takeover::a_fence_that_never_served_can_be_removed", etcd, unfence),
+        trial("takeover::a_fence_that_never_served_can_be_removed", etcd, || unfence("kvctl etcd")),
+        trial("takeover::a_fence_without_an_exchange_can_be_removed", no_strace.as_deref(), || {
+            unfence(WITHOUT_EXCHANGE);
+        }),
+        trial("takeover::a_file_system_needs_no_exchange", no_strace.as_deref(), no_exchange),
         trial("takeover::the_log_stays_in_its_wal_dir", etcd.or(cannot_mount()), wal_dir),
         trial("takeover::a_snapshot_that_was_not_installed_is_used", etcd, received_snapshot),
         trial(
@@ -408,7 +416,7 @@ fn full_disk() {
     site.expect(0, &Value::Null, "value");
 }
 
-fn unfence() {
+fn unfence(kvctl: &str) {
     let site = Site::new(3);
     let mut members = site.start_etcd();
     site.put(0, "value");
@@ -422,18 +430,46 @@ fn unfence() {
     waiting.wait_for_text("etcd has no quorum");
     let obstacle = site.path(&format!("m{}/member/etcd", order[1]));
     fs::write(&obstacle, "").unwrap();
-    let mut first = site.start("kvctl etcd", order[0]);
+    let mut first = site.start(kvctl, order[0]);
     waiting.wait();
     fs::remove_file(obstacle).unwrap();
     end(&mut first, Signal::TERM);
 
     for member in 0..3 {
-        let is_fenced = site.path(&format!("m{member}/member/snap")).is_file();
-        let done = site.run("kvctl etcd --unfence", member).expect_code(0);
+        let is_fenced = site.path(&format!("m{member}/member/etcd/snap/db")).is_file();
+        let done = site.run(&format!("{kvctl} --unfence"), member).expect_code(0);
         assert_eq!(done.stdout.contains("belongs to etcd again"), is_fenced);
     }
     let _etcd = site.start_etcd();
     site.expect(0, &Value::Null, "value");
+}
+
+fn no_exchange() {
+    let mut site = Site::new(1);
+    site.extra[0] = "--snapshot-count 1".to_owned();
+    let mut server = site.start("etcd", 0);
+    site.put(0, "first");
+    server.wait_for_text("saved snapshot");
+    site.run(&format!("{WITHOUT_EXCHANGE} --check"), 0).expect_code(0);
+    let no_links = WITHOUT_EXCHANGE.replace("renameat2", "renameat2,linkat");
+    site.run(&format!("{no_links} --check"), 0).expect_text(1, "exchange or link files");
+    end(&mut server, Signal::KILL);
+
+    // A crash before the last step of the fence lets etcd continue.
+    let line = "cd m0/member && mkdir etcd && cp -r snap etcd && touch snap/README.kvctl";
+    site.sh(line).expect_code(0);
+    server = site.start("etcd", 0);
+    site.put(0, "value");
+    for (old, new) in [("value", "later"), ("later", "last")] {
+        end(&mut server, Signal::KILL);
+        server = site.start(WITHOUT_EXCHANGE, 0);
+        server.wait_for_text("ready to serve");
+        site.expect(0, &Value::Null, old);
+        site.put(0, new);
+    }
+    end(&mut server, Signal::KILL);
+    assert_eq!(site.sh("LC_ALL=C ls m0/member/snap").stdout, "README.kvctl\ndb\n");
+    site.run("etcd", 0).expect_text(2, "member/snap/db");
 }
 
 fn wal_dir() {

@@ -4,23 +4,25 @@
 //! |---|---|
 //! | `snap/`, `wal/` | etcd's files. Nothing changes them. |
 //! | `snap` as a regular file | the fence; etcd's `snap/` is then in `etcd/` |
+//! | `snap/db` as a text file | the same, where the file system cannot exchange two files |
 //! | `takeover.json` | the [`Record`], from the fence on |
 //! | `values/` | value files and checkpoints, until they are installed |
 //! | `takeover-ID.state` | the self-contained state of a plan, until it is installed |
 //! | `etcd/wal/` | etcd's `wal/`, once a plan is decided; or `etcd/` below `--wal-dir` |
 
+use std::ffi::OsString;
 use std::fs::{self, File};
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 
-use kvstore::server::layout::{self, FENCE_LOG, FENCE_TEXT};
-use rustix::fs::{Access, CWD, RenameFlags, access, renameat_with, statfs};
-use rustix::io::Errno;
+use kvstore::server::layout::{self, FENCE_LOG, FENCE_README, FENCE_TEXT};
+use rustix::fs::{CWD, RenameFlags, renameat_with, statfs};
 use tempfile::{NamedTempFile, TempDir};
 
 use super::error::Error;
 use super::messages::Record;
 
+const DATABASE: &str = "db";
 const RECORD: &str = "takeover.json";
 const STATE_PREFIX: &str = "takeover-";
 
@@ -75,7 +77,7 @@ impl Directory {
     /// Whether etcd's database is here, fenced or not.
     pub(super) fn has_database(&self) -> bool {
         let is_placeholder = layout::is_fenced(&self.member) && !self.is_fenced();
-        !is_placeholder && self.snap().join("db").symlink_metadata().is_ok()
+        !is_placeholder && self.snap().join(DATABASE).symlink_metadata().is_ok()
     }
 
     /// The directory of etcd's database and snapshots.
@@ -98,41 +100,58 @@ impl Directory {
         Ok(paths)
     }
 
-    /// Tries the operations of [`fence`](Self::fence) on files of its own.
+    /// Tries the [`fence`](Self::fence) on files of its own.
     pub(super) fn try_fence(&self) -> io::Result<()> {
+        const NFS_MAGIC: i128 = 0x6969;
+        if i128::from(statfs(&self.member)?.f_type) == NFS_MAGIC {
+            return Err(io::Error::other("it is on NFS"));
+        }
         let trial = self.temporary_directory()?;
-        let (file, directory) = (trial.path().join("file"), trial.path().join("directory"));
+        let [file, directory, link] = ["file", "directory", "link"].map(|it| trial.path().join(it));
         fs::write(&file, FENCE_TEXT)?;
         fs::create_dir(&directory)?;
-        exchange(&file, &directory)
+        exchange(&file, &directory).or_else(|_| fs::hard_link(&file, link))
     }
 
-    /// Finds the usual reasons why [`try_fence`](Self::try_fence) fails, without creating a file.
-    pub(super) fn check_fence(&self) -> io::Result<()> {
-        const NFS_MAGIC: i128 = 0x6969;
-        // A check may run in a container that has mounted the directory read-only.
-        match access(&self.member, Access::WRITE_OK) {
-            Ok(()) | Err(Errno::ROFS) => {}
-            Err(error) => return Err(error.into()),
-        }
-        match i128::from(statfs(&self.member)?.f_type) {
-            NFS_MAGIC => Err(io::Error::other("it is on NFS")),
-            _ => Ok(()),
-        }
-    }
-
-    /// Durably keeps etcd from starting here. There is no moment at which `snap` is missing,
+    /// Durably keeps etcd from starting here. There is no moment at which `snap/db` is missing,
     /// because etcd would then start with an empty database.
     fn fence(&self) -> io::Result<()> {
+        let (snap, retired) = (self.member.join("snap"), self.retired().join("snap"));
         if !self.is_fenced() {
-            let note = self.retired().join("snap");
+            // An interrupted `replace_database` has left links, which may be outdated.
+            if snap.join(FENCE_README).exists() && retired.is_dir() {
+                fs::remove_dir_all(&retired)?;
+            }
             fs::create_dir_all(self.retired())?;
-            fs::write(&note, FENCE_TEXT)?;
-            [&note, &self.retired(), &self.member].into_iter().try_for_each(|path| sync(path))?;
-            exchange(&note, &self.member.join("snap"))?;
+            fs::write(&retired, FENCE_TEXT)?;
+            [&retired, &self.retired(), &self.member].into_iter().try_for_each(|it| sync(it))?;
+            exchange(&retired, &snap).or_else(|_| self.replace_database())?;
         }
         // An earlier process may have been killed before these.
-        sync(&self.retired()).and_then(|()| sync(&self.member))
+        [&snap, &self.retired(), &self.member].into_iter().try_for_each(|path| sync(path))?;
+        if snap.is_dir() {
+            other_files(&snap)?.iter().try_for_each(|name| fs::remove_file(snap.join(name)))?;
+        }
+        Ok(())
+    }
+
+    /// The fence for a file system without `RENAME_EXCHANGE`. etcd's files get second names first,
+    /// so that a plain rename over its database is the only step that etcd notices.
+    fn replace_database(&self) -> io::Result<()> {
+        let (snap, retired) = (self.member.join("snap"), self.retired().join("snap"));
+        let publish = |name| {
+            let mut file = self.temporary_file()?;
+            file.write_all(FENCE_TEXT.as_bytes())?;
+            self.publish(file, &snap.join(name)).and_then(|()| sync(&snap))
+        };
+        publish(FENCE_README)?;
+        fs::remove_file(&retired)?;
+        fs::create_dir(&retired)?;
+        for name in other_files(&snap)?.into_iter().chain([DATABASE.into()]) {
+            fs::hard_link(snap.join(&name), retired.join(name))?;
+        }
+        sync(&retired).and_then(|()| sync(&self.retired()))?;
+        publish(DATABASE)
     }
 
     /// Forgets the takeover, and lets etcd start again.
@@ -141,10 +160,21 @@ impl Directory {
         ignore_missing(fs::remove_file(self.member.join(RECORD)))?;
         sync(&self.member)?;
         self.remove_converted()?;
-        let note = self.retired().join("snap");
-        exchange(&note, &self.member.join("snap"))?;
-        sync(&self.member)?;
-        fs::remove_file(note)?;
+        let (snap, retired) = (self.member.join("snap"), self.retired().join("snap"));
+        if snap.is_dir() {
+            for name in other_files(&retired)?.iter().filter(|name| !snap.join(name).exists()) {
+                fs::hard_link(retired.join(name), snap.join(name))?;
+            }
+            sync(&snap)?;
+            fs::rename(retired.join(DATABASE), snap.join(DATABASE))?;
+            sync(&snap)?;
+            fs::remove_dir_all(retired)?;
+            fs::remove_file(snap.join(FENCE_README))?;
+        } else {
+            exchange(&retired, &snap)?;
+            sync(&self.member)?;
+            fs::remove_file(retired)?;
+        }
         fs::remove_dir(self.retired())
     }
 
@@ -247,6 +277,14 @@ impl SpaceWatch {
 
 pub(super) fn free_disk_bytes(path: &Path) -> Option<u64> {
     rustix::fs::statvfs(path).ok().map(|it| it.f_bavail.saturating_mul(it.f_frsize))
+}
+
+/// The names of the files in a `snap` directory, except for the two that a fence has.
+fn other_files(snap: &Path) -> io::Result<Vec<OsString>> {
+    let names = fs::read_dir(snap)?.map(|entry| Ok(entry?.file_name()));
+    let mut names = names.collect::<io::Result<Vec<_>>>()?;
+    names.retain(|name| name != DATABASE && name != FENCE_README && snap.join(name).is_file());
+    Ok(names)
 }
 
 fn exchange(one: &Path, other: &Path) -> io::Result<()> {

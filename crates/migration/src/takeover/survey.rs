@@ -1,5 +1,7 @@
 //! Finds every reason to refuse a takeover, before etcd's files are changed.
 
+use std::io::ErrorKind;
+
 use kvstore::config::{HttpUrl, Scheme, ServerConfig, Url, format_size as size};
 use kvstore::escape::visible_short;
 use kvstore::server::{Staging, StandaloneTls};
@@ -130,13 +132,13 @@ impl<'a> Survey<'a> {
     fn check_directory(&mut self, directory: &Directory, lock: &Lock) {
         let log = (SERVER_BYTES, directory.wal_dir.as_deref().and_then(free_disk_bytes));
         self.require("free disk space in --wal-dir", log, "add some");
-        // A check changes nothing next to a running etcd.
-        let fence =
-            if lock.is_etcd_running { directory.check_fence() } else { directory.try_fence() };
-        if let Err(error) = fence {
+        // Next to a running etcd, a check may have mounted the directory read-only.
+        if let Err(error) = directory.try_fence()
+            && !(lock.is_etcd_running && error.kind() == ErrorKind::ReadOnlyFilesystem)
+        {
             let path = directory.member.display();
             self.source.problems.push(format!(
-                "cannot create and atomically exchange files in {path}: {error}; check its \
+                "cannot create and exchange or link files in {path}: {error}; check its \
                  permissions and its file system"
             ));
         }

@@ -25,7 +25,8 @@ use crate::server::platform::{create_socket_inode, exchange};
 
 pub(super) const FENCE: &str = "snap";
 pub(super) const STAGED: &str = "snap.new";
-pub(super) const README: &str = "README.kvctl";
+/// The file that marks `member/snap` as the directory fence, once its `db` is not a database.
+pub const README: &str = "README.kvctl";
 const DATABASE: &str = "db";
 
 /// The contents of the file `member/snap`. The directory fence recognizes its files by this text.

@@ -25,7 +25,7 @@ use std::path::{Path, PathBuf};
 use raft::storage::{DataDirError, check_restore_target};
 use wal::RealDisk;
 
-pub use self::fence::{FENCE_TEXT, is_fenced};
+pub use self::fence::{FENCE_TEXT, README as FENCE_README, is_fenced};
 pub use self::listing::FENCE_LOG;
 use self::listing::{has_extension, has_name};
 use super::error::ServeError;
