@@ -201,6 +201,9 @@ fn rollout() {
         site.expect(0, &site.put(0, program)["revision"], program);
     }
 
+    // Bitnami's script waits for this line, and then restarts the member.
+    members[0].wait_for_text("established TCP streaming connection");
+
     let last = site.put(1, "last");
     end(&mut members[1], Signal::KILL);
     members[1] = site.start("kvctl etcd", 1);

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use kvstore::server::{Level, Logger, Record};
+use kvstore::server::{Logger, Record};
 
 use super::event_writer::{EventWriter, LogOutput};
 use super::service_manager::{ServiceManager, StartedWhen};
@@ -23,8 +23,8 @@ impl Reporter {
         Reporter { logger, writer, manager }
     }
 
-    pub(crate) fn log(&self, level: Level, name: &'static str, message: &str) {
-        self.logger.log(Record::new(level, name, message));
+    pub(crate) fn log(&self, record: Record) {
+        self.logger.log(record);
     }
 
     /// Tells the service manager that clients are served.

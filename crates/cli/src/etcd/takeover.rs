@@ -59,7 +59,8 @@ fn take_over(settings: &Settings, options: &Options) -> Result<bool, Failure> {
     let (translation, _) = translate(settings, &takeover.identity())?;
     let reporter = Reporter::new(&translation.args, log::output(settings)?);
     let progress = |step: Progress<'_>| match step {
-        Progress::Log(level, message) => reporter.log(level, "takeover", message),
+        Progress::Log(level, message) => reporter.log(Record::new(level, "takeover", message)),
+        Progress::Listed(peer) => reporter.log(Record::peer_connected(peer)),
         Progress::Ready(status) => reporter.on_ready(status),
     };
     block_on(async {

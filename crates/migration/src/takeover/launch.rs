@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use kvstore::config::Config;
 use kvstore::server::{Level, StandaloneTls, takeover_cluster_name};
 use kvstore::store::Ttl;
+use raft::node::NodeId;
 
 use super::directory::Directory;
 use super::error::Error;
@@ -56,6 +57,8 @@ pub trait Flags {
 pub enum Progress<'a> {
     /// A message for the log.
     Log(Level, &'a str),
+    /// The running member with this server ID lists this one. Startup scripts wait for that.
+    Listed(NodeId),
     /// A rollout should replace the next member. The text is a status for the service manager.
     Ready(&'a str),
 }

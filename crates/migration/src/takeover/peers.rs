@@ -1,6 +1,6 @@
 //! Requests to the peer ports of the other members, and what was last seen there.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
 use std::io::{self, Read};
@@ -95,6 +95,8 @@ pub(super) struct Peers {
     /// The result of the last dial with the server's protocol: to each member that waits, and from
     /// this one to itself.
     pub(super) dials: RefCell<BTreeMap<MemberId, Result<(), DialError>>>,
+    /// A member that runs etcd, and has had this one in its list of members.
+    pub(super) listed_by: Cell<Option<MemberId>>,
     /// The members that have connected with that protocol.
     pub(super) callers: watch::Sender<BTreeSet<MemberId>>,
 }
@@ -102,8 +104,8 @@ pub(super) struct Peers {
 impl Peers {
     pub(super) fn new(tls: &StandaloneTls) -> Peers {
         let (tls, source) = (tls.for_dialing_peers().map(TlsConnector::from), tls.source_address());
-        let (seen, serving, dials, callers) = Default::default();
-        Peers { tls, source, seen, serving, dials, callers }
+        let (seen, serving, dials, listed_by, callers) = Default::default();
+        Peers { tls, source, seen, serving, dials, listed_by, callers }
     }
 
     /// The members whose last dial has succeeded.
@@ -141,6 +143,9 @@ impl Peers {
             let id = members.headers().get("x-etcd-cluster-id").and_then(|id| id.to_str().ok());
             let is_same =
                 id.and_then(|id| u64::from_str_radix(id, 16).ok()) == Some(origin.cluster);
+            if is_same && is_listed(members.body(), record.me()) {
+                self.listed_by.set(Some(peer.id));
+            }
             return Ok(if is_same {
                 Seen::Etcd
             } else {
@@ -248,6 +253,12 @@ impl Peers {
         let host = server_name(&address).ok_or(io::ErrorKind::InvalidInput)?;
         Ok(Box::new(timeout(PROBE_TIMEOUT, tls.connect(host, socket)).await??))
     }
+}
+
+/// Whether etcd's response to `/members` has this member.
+fn is_listed(body: &[u8], member: MemberId) -> bool {
+    let members: Vec<serde_json::Value> = serde_json::from_slice(body).unwrap_or_default();
+    members.iter().any(|it| it.get("id").and_then(serde_json::Value::as_u64) == Some(member))
 }
 
 fn whole(bytes: Vec<u8>) -> Body {

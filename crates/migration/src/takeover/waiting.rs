@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use kvstore::escape::visible_short;
 use kvstore::server::{DialError, Level, Rehearsal};
+use raft::node::NodeId;
 use raft::takeover::MemberId;
 use tokio::task::{JoinSet, spawn_blocking, spawn_local};
 use tokio::time::{sleep, timeout};
@@ -18,6 +19,7 @@ use super::links;
 use super::listeners::Ports;
 use super::messages::{Peer, Plan};
 use super::peers::{OUTDATED, Peers, Seen, decision};
+use super::plan::server_id_of;
 use super::voter::Voter;
 
 const PROBE_INTERVAL: Duration = Duration::from_millis(200);
@@ -33,7 +35,7 @@ pub(super) async fn until_decided(
 ) -> Result<Plan, Error> {
     let mut relays = ports.serve(voter, peers).await?;
     let (mut probed, mut reported) = (BTreeSet::new(), String::new());
-    let (mut was_ready, mut is_unloaded) = (false, false);
+    let (mut was_ready, mut was_listed, mut is_unloaded) = (false, false, false);
     spawn_local(follow_self(Rc::clone(voter), Rc::clone(peers), Rc::clone(&ports.rehearsal)));
     loop {
         voter.check().and_then(|()| voter.states.check())?;
@@ -82,6 +84,10 @@ pub(super) async fn until_decided(
                 progress(Progress::Log(Level::Warn, &text));
                 reported = text;
             }
+            if !was_listed && let Some(peer) = listing_member(voter, peers) {
+                progress(Progress::Listed(peer));
+                was_listed = true;
+            }
             if !was_ready && is_ready(voter, peers) {
                 progress(Progress::Ready("waiting until a majority runs kvctl"));
                 was_ready = true;
@@ -113,6 +119,15 @@ async fn campaign(
         sleep(RETRY_DELAY).await;
     }
     Ok(true)
+}
+
+/// A running member that lists this one. One that runs kvctl dials only those that it lists.
+fn listing_member(voter: &Voter, peers: &Peers) -> Option<NodeId> {
+    let record = voter.record();
+    let caller = || peers.callers.borrow().iter().copied().find(|id| *id != record.me());
+    let id = peers.listed_by.get().or_else(caller)?;
+    let peer = record.known_members().find(|peer| peer.id == id)?;
+    NodeId::new(&server_id_of(peer, &record.members)).ok()
 }
 
 fn others(voter: &Voter) -> Vec<Peer> {

@@ -19,6 +19,12 @@ pub(in crate::server) fn cluster_mismatch(peer: NodeId) -> Record {
 }
 
 impl Record {
+    /// The record that a member lists this one, for a takeover that waits before the server starts.
+    #[must_use]
+    pub fn peer_connected(peer: NodeId) -> Record {
+        peer_connected(peer)
+    }
+
     /// Whether the record exists only for programs that read etcd's log.
     #[must_use]
     pub fn is_etcd_only(&self) -> bool {
