@@ -15,14 +15,18 @@ fn find_limit(read: &dyn Fn(&Path) -> Option<String>) -> Option<u64> {
     let groups = read(Path::new("/proc/self/cgroup")).unwrap_or_default();
     let mut files = Vec::new();
     for line in groups.lines() {
-        let (root, group, name) = match (line.strip_prefix("0::"), line.split_once(":memory:")) {
-            (Some(group), _) => ("/sys/fs/cgroup", group, "memory.max"),
-            (_, Some((_, group))) => ("/sys/fs/cgroup/memory", group, "memory.limit_in_bytes"),
+        // Above `memory.high`, the kernel throttles the process until it hardly runs.
+        let (root, group, names) = match (line.strip_prefix("0::"), line.split_once(":memory:")) {
+            (Some(group), _) => ("/sys/fs/cgroup", group, &["memory.max", "memory.high"][..]),
+            (_, Some((_, group))) => {
+                ("/sys/fs/cgroup/memory", group, &["memory.limit_in_bytes"][..])
+            }
             _ => continue,
         };
         // A parent may have the limit, and a container may see its own group as the root.
-        let parents = Path::new(group.trim_start_matches('/')).ancestors();
-        files.extend(parents.map(|parent| Path::new(root).join(parent).join(name)));
+        for parent in Path::new(group.trim_start_matches('/')).ancestors() {
+            files.extend(names.iter().map(|name| Path::new(root).join(parent).join(name)));
+        }
     }
     let limits = files.iter().filter_map(|file| read(file)?.trim().parse().ok());
     limits.chain([kilobytes << 10]).min()
@@ -37,6 +41,7 @@ mod tests {
         for (groups, file, expected) in [
             ("0::/pod/app", "/sys/fs/cgroup/pod/app/memory.max", 512),
             ("0::/pod/app", "/sys/fs/cgroup/pod/memory.max", 512),
+            ("0::/pod/app", "/sys/fs/cgroup/pod/memory.high", 512),
             ("0::/", "/sys/fs/cgroup/memory.max", 512),
             ("3:cpu:/\n4:memory:/docker/a", "/sys/fs/cgroup/memory/memory.limit_in_bytes", 512),
             ("0::/pod/app", "/sys/fs/cgroup/other/memory.max", 8192),
