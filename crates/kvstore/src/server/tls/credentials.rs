@@ -214,14 +214,22 @@ impl Credentials {
         purpose: Purpose,
         chain: &[CertificateDer<'_>],
     ) -> Result<(), rustls::Error> {
+        self.verify_at(purpose, chain, UnixTime::since_unix_epoch(unix_time()))
+    }
+
+    /// The same with the validity periods at `time`. Revocations apply whatever their date.
+    pub(super) fn verify_at(
+        &self,
+        purpose: Purpose,
+        chain: &[CertificateDer<'_>],
+        time: UnixTime,
+    ) -> Result<(), rustls::Error> {
         let (leaf, issuers) = chain.split_first().ok_or(rustls::Error::NoCertificatesPresented)?;
         if let (Purpose::Dial, Some(dialer)) = (purpose, &self.dialer) {
-            return dialer.verifier.verify_for_any_host(leaf, issuers);
+            return dialer.verifier.verify_for_any_host(leaf, issuers, time);
         }
         match self.profile(purpose).and_then(|profile| profile.verifier.as_ref()) {
-            Some(verifier) => verifier
-                .verify_client_cert(leaf, issuers, UnixTime::since_unix_epoch(unix_time()))
-                .map(drop),
+            Some(verifier) => verifier.verify_client_cert(leaf, issuers, time).map(drop),
             None => Ok(()),
         }
     }

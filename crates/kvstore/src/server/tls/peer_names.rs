@@ -9,7 +9,6 @@ use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::{CertificateError, DigitallySignedStruct, Error, SignatureScheme};
 
 use super::allowed_names;
-use crate::clock::unix_time;
 use crate::config::AllowedNames;
 use crate::tls::{CertificateInfo, handshake_signature_methods, server_name, verify_host};
 
@@ -117,9 +116,10 @@ impl PeerVerifier {
         &self,
         leaf: &CertificateDer<'_>,
         issuers: &[CertificateDer<'_>],
+        time: UnixTime,
     ) -> Result<(), Error> {
         let host = ServerName::from(IpAddr::from(Ipv4Addr::UNSPECIFIED));
-        self.verify(leaf, issuers, (&host, UnixTime::since_unix_epoch(unix_time())), || true)
+        self.verify(leaf, issuers, (&host, time), || true)
     }
 
     fn verify(

@@ -1,15 +1,17 @@
 //! The established connections whose other side presented a certificate. After a reload they are
-//! verified again, so that a revocation or the removal of a CA also ends them.
+//! verified again, so that a revocation or the removal of a CA also ends them. As in TLS
+//! itself, a certificate that expires after the handshake ends no connection.
 
 use std::cell::RefCell;
 use std::net::SocketAddr;
 use std::sync::{Arc, Weak};
 
-use rustls::pki_types::CertificateDer;
+use rustls::pki_types::{CertificateDer, UnixTime};
 
 use super::credentials::{Credentials, Purpose};
 use super::port::Port;
 use super::rejections::Rejections;
+use crate::clock::unix_time;
 use crate::tls::{Remote, explain_tls};
 use crate::transport::tls_session::Revocation;
 
@@ -21,6 +23,8 @@ pub(super) struct Session {
     chain: Arc<[CertificateDer<'static>]>,
     /// The credentials that verified the chain last.
     verified_by: Weak<Credentials>,
+    /// When the handshake ended.
+    established: UnixTime,
     purpose: Purpose,
     remote: SocketAddr,
     /// The connection owns it.
@@ -35,7 +39,12 @@ impl Session {
     /// Ends the connection unless `credentials` accept its certificate.
     pub(super) fn verify(&self, credentials: &Credentials, rejections: &Rejections) {
         let Some(revocation) = self.revocation.upgrade() else { return };
-        let Err(error) = credentials.verify(self.purpose, &self.chain) else { return };
+        let verified = credentials.verify_at(self.purpose, &self.chain, self.established);
+        let Err(error) = verified else { return };
+        // A CA that was renewed may be valid only from a time after the handshake.
+        if credentials.verify(self.purpose, &self.chain).is_ok() {
+            return;
+        }
         revocation.revoke();
         let (port, other) = match self.purpose {
             Purpose::Client | Purpose::PeerHttp => (Port::Native, Remote::Client),
@@ -62,6 +71,7 @@ impl Sessions {
             self.0.borrow_mut().push(Session {
                 chain: chain.into(),
                 verified_by: Arc::downgrade(credentials),
+                established: UnixTime::since_unix_epoch(unix_time()),
                 purpose,
                 remote,
                 revocation: Arc::downgrade(&revocation),
