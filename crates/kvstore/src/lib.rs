@@ -122,6 +122,9 @@ pub mod server;
 pub mod service;
 #[doc(hidden)]
 pub mod store;
+#[cfg(feature = "client")]
+#[doc(hidden)]
+pub mod tcp;
 #[cfg(feature = "testing")]
 pub mod testing;
 #[cfg(feature = "tls")]

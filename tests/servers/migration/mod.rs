@@ -12,6 +12,7 @@ mod member_directory;
 mod member_update;
 mod members;
 mod names;
+mod peer_network;
 mod peer_port;
 mod peer_urls;
 mod snapshot;

@@ -31,13 +31,14 @@ const MARKER: u8 = 0;
 const EXPLANATION_COLUMNS: usize = 68;
 
 /// Events for operators that say nothing about Raft, or that slow motion and stopped clocks cause.
-const HIDDEN: [&str; 8] = [
+const HIDDEN: [&str; 9] = [
     "disk-mode",
     "feature-level",
     "follower-back",
     "follower-silent",
     "http",
     "listening",
+    "peer-unreachable",
     "slow-request",
     "waiting",
 ];

@@ -61,22 +61,13 @@ impl Cluster {
         };
         let mut advertised = settings.urls(ADVERTISE)?;
         advertised.sort_by_cached_key(Url::rank);
-        let cluster = match contents {
-            Contents::Member(membership) => restart(settings, listeners, &advertised, membership)?,
+        match contents {
+            Contents::Member(membership) => restart(settings, listeners, &advertised, membership),
             Contents::Waiting { id } => {
-                first_start(settings, listeners, &advertised, start)?.waiting_as(id)
+                Ok(first_start(settings, listeners, &advertised, start)?.waiting_as(id))
             }
-            Contents::Nothing => first_start(settings, listeners, &advertised, start)?,
-        };
-        let may_differ = listeners.has_both_schemes && !advertised.is_empty();
-        if cluster.me.url.has_tls != listeners.has_tls && !may_differ {
-            let flag = if settings.is_set(ADVERTISE) { ADVERTISE } else { LIST };
-            let (url, listen) = (&cluster.me.url, settings.source("listen-peer-urls"));
-            return Err(settings
-                .error(flag, format!("{url} does not have the scheme of {listen}"))
-                .hint("use the same scheme in both"));
+            Contents::Nothing => first_start(settings, listeners, &advertised, start),
         }
-        Ok(cluster)
     }
 
     /// A server that waits to join keeps its ID, under which the cluster may have added it.
@@ -85,10 +76,15 @@ impl Cluster {
         if self.start == Start::Join && is_free { Cluster { id, ..self } } else { self }
     }
 
-    /// The `peer_urls` of a member. There are none if each member has one URL with the same scheme.
-    pub(super) fn peer_urls(&self, member: &InitialMember) -> Vec<String> {
+    /// The `peer_urls` of a member. There are none if each member has one URL, with the scheme of
+    /// this member's listeners. Behind a proxy, even this member's own URL may have the other one.
+    pub(super) fn peer_urls(
+        &self,
+        member: &InitialMember,
+        listeners: &PeerListeners,
+    ) -> Vec<String> {
         let is_implied = |it: &InitialMember| {
-            it.urls.len() <= 1 && it.urls.iter().all(|url| url.has_tls == self.me.url.has_tls)
+            it.urls.len() <= 1 && it.urls.iter().all(|url| url.has_tls == listeners.has_tls)
         };
         match is_implied(&self.me) && self.others.iter().all(is_implied) {
             true => Vec::new(),
@@ -116,10 +112,10 @@ fn restart(
     let listed = address.map(|address| Url { has_tls: listeners.has_tls, address });
     let advertised_urls = Url::sorted_texts(advertised);
     // Another spelling of the listed address must not move the member.
-    let mut advertised =
+    let mut spellings =
         advertised.iter().map(|url| Url { has_tls: listeners.has_tls, ..url.clone() });
     let is_listed = |url| listed.as_ref().is_some_and(|it| is_same_endpoint(&url, it));
-    let moved = advertised.clone().next().filter(|_| !advertised.any(is_listed));
+    let moved = spellings.clone().next().filter(|_| !spellings.any(is_listed));
     let url = moved.or(listed).ok_or_else(|| {
         Failure::usage(format!("the data directory does not have the peer URL of {name} yet"))
             .hint(format!("set --{ADVERTISE}"))
@@ -128,6 +124,12 @@ fn restart(
         parse_initial_cluster(settings.text(LIST).unwrap_or_default()).unwrap_or_default();
     // If the list predates a change of this member's URL, it may have outdated schemes for all.
     let mut me = InitialMember::new(name, url);
+    if let [only] = advertised
+        && only.has_tls
+        && only.is_at(&me.url.address)
+    {
+        me.urls = vec![only.clone()];
+    }
     let is_me = |it: &&InitialMember| {
         let is_current = match advertised_urls.is_empty() {
             true => it.urls.contains(&me.url),

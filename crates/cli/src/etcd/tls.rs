@@ -98,6 +98,9 @@ pub(super) fn write(
     // The peer port directs clients to the client URLs, whose settings they must be able to use.
     document.set("guards_clients", false);
     document.set_from("listen-peer-urls", "transition", transition.map(Transition::name));
+    if verifies_peers && transition.is_none() {
+        document.set("dial_http_urls", true);
+    }
     if verifies_peers && listeners.has_both_schemes {
         document.set_from("listen-peer-urls", "plaintext_listen", listeners.plaintext.clone());
     }

@@ -53,7 +53,7 @@ impl Translation {
         document.set("id", cluster.id.as_str());
         document.set_from("name", "name", Some(&*cluster.me.name).filter(|it| *it != cluster.id));
         document.set_from(ADVERTISE, "addr", cluster.me.url.address.as_str());
-        document.set_from(ADVERTISE, "peer_urls", cluster.peer_urls(&cluster.me));
+        document.set_from(ADVERTISE, "peer_urls", cluster.peer_urls(&cluster.me, &peers));
         peers.write(&mut document);
         clients.write(&mut document);
         for other in &cluster.others {
@@ -62,7 +62,7 @@ impl Translation {
             document.set("id", id.as_str());
             document.set_from("initial-cluster", "name", Some(&*other.name).filter(|it| *it != id));
             document.set_from("initial-cluster", "addr", other.url.address.as_str());
-            document.set_from("initial-cluster", "peer_urls", cluster.peer_urls(other));
+            document.set_from("initial-cluster", "peer_urls", cluster.peer_urls(other, &peers));
         }
         document.table("[node]");
         document.set("data", path);

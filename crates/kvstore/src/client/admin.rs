@@ -21,7 +21,7 @@ impl Transport {
     /// Asks all known servers about themselves at the same time, and those that these know of.
     /// Needs no leader.
     pub(crate) async fn cluster_status(&self) -> ClusterStatus {
-        let patience = self.status_timeout();
+        let patience = self.status_patience();
         let found = diagnose::status_of_all(&self.inner.pool, patience).await;
         let mut servers: Vec<ServerStatus> = found.into_values().collect();
         servers.sort_by(|left, right| left.endpoint.id.cmp(&right.endpoint.id));
@@ -40,14 +40,14 @@ impl Transport {
         endpoint: &Endpoint,
     ) -> Result<StatusReport, ServerCondition> {
         let index = self.inner.find(endpoint)?;
-        let patience = self.status_timeout();
+        let patience = self.status_patience();
         diagnose::status(&self.inner.pool, index, patience).await
     }
 
     /// The leader's warning that a revision is too large for the history, if it gives one in time.
     pub(crate) async fn oversized_revision_warning(&self, revision: Revision) -> Option<String> {
         let pool = &self.inner.pool;
-        let patience = self.status_timeout();
+        let patience = self.status_patience();
         let report = diagnose::status(pool, pool.likely_leader(), patience).await.ok()?;
         report.oversized_revision_warning(revision).cloned()
     }
@@ -61,7 +61,9 @@ impl Transport {
     ) -> Result<LogEntries, ServerCondition> {
         let index = self.inner.find(endpoint)?;
         let request = Request::Log(Log { timeout_ms: 0, from, limit });
-        match diagnose::ask(&self.inner.pool, index, request, self.inner.options.timeout).await? {
+        match diagnose::ask(&self.inner.pool, index, request, self.inner.options.timeout.into())
+            .await?
+        {
             Response::LogEntries(entries) => Ok(entries),
             other => Err(diagnose::unexpected(other)),
         }
@@ -73,7 +75,7 @@ impl Transport {
         server: &Endpoint,
     ) -> Result<FeatureReport, ServerCondition> {
         let index = self.inner.find(server)?;
-        let patience = self.status_timeout();
+        let patience = self.status_patience();
         let request = Request::Features(Features { timeout_ms: 0 });
         match diagnose::ask(&self.inner.pool, index, request, patience).await? {
             Response::Store(answer) if let StoreAnswer::Features(report) = *answer => Ok(report),
@@ -132,6 +134,10 @@ impl Transport {
             .as_ref()
             .map_or(Duration::ZERO, |_| login_timeout(options.timeout));
         (diagnose::STATUS_TIMEOUT + login).min(options.timeout)
+    }
+
+    fn status_patience(&self) -> diagnose::Patience {
+        diagnose::Patience { response: self.status_timeout(), total: self.inner.options.timeout }
     }
 
     async fn administer(&self, request: Request) -> Result<Response, ClientError> {

@@ -10,6 +10,7 @@ use super::security::{PLAINTEXT_PASSWORD, Security};
 use super::socket::Socket;
 use crate::config::with_port;
 use crate::store::auth::AuthError;
+use crate::tcp::LookupError;
 use crate::wire::auth::{AuthFailure, AuthResponse};
 use crate::wire::frame::{self, Frame, HANDSHAKE_FRAME_BYTES_MAX, Kind, Message};
 use crate::wire::handshake::VersionRange;
@@ -175,7 +176,8 @@ impl Handshaken {
     }
 }
 
-/// Connects and completes the handshake within `connect_timeout`, and then logs in.
+/// Connects, completes the handshake, and logs in. `connect_timeout` applies separately to TCP, TLS
+/// and the hello, because each takes a round trip.
 pub(super) async fn connect(
     address: &str,
     expected: &Expected,
@@ -220,20 +222,20 @@ async fn reach(
     limit: Duration,
 ) -> Result<Handshaken, ConnectError> {
     let mut directions = Directions::default();
-    let first = timeout(limit, shake_hands(address, expected, 0, &mut directions)).await;
+    let first = shake_hands(address, expected, (0, limit), &mut directions).await;
     let (mut refused, port) = match (first, directions.client_port) {
-        (Ok(Err(ConnectError::Refused(refused))), Some(port)) => (refused, port),
-        (first, _) => return first.unwrap_or(Err(ConnectError::TimedOut(limit))),
+        (Err(ConnectError::Refused(refused)), Some(port)) => (refused, port),
+        (first, _) => return first,
     };
     let address = with_port(address, port);
     let same = Expected { fingerprint: Some(directions.fingerprint), ..expected.clone() };
     // The result is a refusal even if a firewall closes that port, because the server is running.
-    match timeout(limit / 2, Box::pin(shake_hands(&address, &same, 0, &mut directions))).await {
-        Ok(Err(ConnectError::Io(_))) | Err(_) => {
+    match Box::pin(shake_hands(&address, &same, (0, limit / 2), &mut directions)).await {
+        Err(ConnectError::Io(_) | ConnectError::TimedOut(_)) => {
             refused.reason = RefusedReason::Other(0);
             Err(ConnectError::Refused(refused))
         }
-        Ok(result) => result,
+        result => result,
     }
 }
 
@@ -247,10 +249,10 @@ async fn connect_through(
     let login = account.as_ref().map(|account| account.login(expected.login_timeout));
     let limit =
         2 * connect_timeout + login.as_ref().map_or(Duration::ZERO, |_| expected.login_timeout);
+    let (any_member, hello) =
+        (Expected { node: None, ..expected.clone() }, (RELAY_HELLO, connect_timeout));
+    let mut link = shake_hands(relay, &any_member, hello, &mut Directions::default()).await?;
     let relayed = async {
-        let any_member = Expected { node: None, ..expected.clone() };
-        let mut link =
-            shake_hands(relay, &any_member, RELAY_HELLO, &mut Directions::default()).await?;
         let frame = link.exchange(&Relay { to: to.clone(), login }, RELAY_FRAME_BYTES_MAX).await?;
         if frame.kind == Kind::AUTH_FAILURE {
             let failure = AuthFailure::decode_body(&frame.body).map_err(|it| not_ours(&it))?;
@@ -267,12 +269,27 @@ async fn connect_through(
 async fn shake_hands(
     address: &str,
     expected: &Expected,
+    (flags, limit): (u64, Duration),
+    directions: &mut Directions,
+) -> Result<Handshaken, ConnectError> {
+    let stream = match Socket::open(address, &expected.security, limit).await {
+        Ok(stream) => stream,
+        Err(error) if error.kind() == io::ErrorKind::TimedOut => {
+            return Err(ConnectError::TimedOut(limit));
+        }
+        Err(error) => return Err(io_error(&error)),
+    };
+    let welcomed = timeout(limit, send_hello((stream, address), expected, flags, directions));
+    welcomed.await.unwrap_or(Err(ConnectError::TimedOut(limit)))
+}
+
+async fn send_hello(
+    (mut stream, address): (Socket, &str),
+    expected: &Expected,
     flags: u64,
     directions: &mut Directions,
 ) -> Result<Handshaken, ConnectError> {
     let security = &expected.security;
-    let mut stream = Socket::open(address, security).await.map_err(|error| io_error(&error))?;
-
     let claim = expected.cluster.clone().map_or(ClusterClaim::Any, ClusterClaim::Name);
     let hello = Hello { versions: VersionRange::OURS, role: Role::Client(claim) };
     let mut out = BytesMut::new();
@@ -361,8 +378,7 @@ fn io_error(error: &io::Error) -> ConnectError {
         }
         io::ErrorKind::ConnectionRefused => Cause::ConnectionRefused,
         io::ErrorKind::ConnectionReset => Cause::other("connection reset"),
-        // The standard library reports a failed lookup without an error kind of its own.
-        _ if text.starts_with("failed to lookup") => Cause::NameLookup(text),
+        _ if error.get_ref().is_some_and(|it| it.is::<LookupError>()) => Cause::NameLookup(text),
         _ => Cause::Other(text),
     })
 }

@@ -62,11 +62,14 @@ impl Transport {
             key: Bytes::from_static(PROBE_KEY),
         });
         let (index, timeout) = (self.inner.find(server)?, self.inner.options.timeout);
-        diagnose::ask(&self.inner.pool, index, request, timeout).await.map(drop).or_else(|error| {
-            // A server checks permissions against the state that it reads, so it denies a read
-            // only after the quorum has confirmed it.
-            let is_denied = matches!(error.access_error(), Some(AuthError::PermissionDenied(_)));
-            if is_denied { Ok(()) } else { Err(error) }
-        })
+        diagnose::ask(&self.inner.pool, index, request, timeout.into()).await.map(drop).or_else(
+            |error| {
+                // A server checks permissions against the state that it reads, so it denies a read
+                // only after the quorum has confirmed it.
+                let is_denied =
+                    matches!(error.access_error(), Some(AuthError::PermissionDenied(_)));
+                if is_denied { Ok(()) } else { Err(error) }
+            },
+        )
     }
 }

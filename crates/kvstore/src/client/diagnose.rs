@@ -25,6 +25,21 @@ pub(super) const STATUS_TIMEOUT: Duration = Duration::from_secs(1);
 /// a diagnosis for each would keep busy those servers that are late already.
 const SHARED_FOR: Duration = Duration::from_millis(500);
 
+/// How long a server may take to respond.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Patience {
+    /// On an open connection.
+    pub(super) response: Duration,
+    /// Including the lookup and the handshakes, which have limits of their own.
+    pub(super) total: Duration,
+}
+
+impl From<Duration> for Patience {
+    fn from(total: Duration) -> Patience {
+        Patience { response: total, total }
+    }
+}
+
 /// How all servers were found.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Diagnosis {
@@ -56,7 +71,7 @@ fn learn_members(pool: &ServerPool, report: Option<&StatusReport>) {
 /// in the order in which they are known.
 pub(super) async fn status_of_all(
     pool: &Arc<ServerPool>,
-    patience: Duration,
+    patience: Patience,
 ) -> BTreeMap<ServerIndex, ServerStatus> {
     let begun = Instant::now();
     let (mut asking, mut found) = (JoinSet::new(), BTreeMap::new());
@@ -65,10 +80,11 @@ pub(super) async fn status_of_all(
         let known = pool.endpoints();
         for (&index, _) in known.range(first_unasked..) {
             let pool = Arc::clone(pool);
-            let patience = match first_unasked {
-                0 => patience,
-                _ => patience.saturating_sub(begun.elapsed()).max(patience / LATE_SHARE),
-            };
+            let Patience { response, mut total } = patience;
+            if first_unasked > 0 {
+                total = total.saturating_sub(begun.elapsed()).max(total / LATE_SHARE);
+            }
+            let patience = Patience { response: response.min(total), total };
             asking.spawn(async move { (index, status(&pool, index, patience).await) });
             unanswered.insert(index);
         }
@@ -151,7 +167,7 @@ impl Shared {
 }
 
 async fn ask_all(pool: &Arc<ServerPool>, patience: Duration) -> Diagnosis {
-    let found = status_of_all(pool, patience).await;
+    let found = status_of_all(pool, patience.into()).await;
     let leads = |(index, server): (&ServerIndex, &ServerStatus)| {
         let report = server.report.as_ref().ok().filter(|it| it.role == ServerRole::Leader)?;
         Some((report.term, *index))
@@ -166,7 +182,7 @@ async fn ask_all(pool: &Arc<ServerPool>, patience: Duration) -> Diagnosis {
 pub(super) async fn status(
     pool: &Arc<ServerPool>,
     index: ServerIndex,
-    patience: Duration,
+    patience: Patience,
 ) -> Result<StatusReport, ServerCondition> {
     match ask(pool, index, Request::Status(request::Status { timeout_ms: 0 }), patience).await? {
         Response::Status(report) => Ok(*report),
@@ -179,15 +195,15 @@ pub(super) async fn ask(
     pool: &Arc<ServerPool>,
     index: ServerIndex,
     request: Request,
-    patience: Duration,
+    Patience { response, total }: Patience,
 ) -> Result<Response, ServerCondition> {
     let mut sent = Sent::No;
-    let asking = ask_until_answered(pool, index, request, patience, &mut sent);
-    let answer = timeout(patience, asking).await;
+    let asking = ask_until_answered(pool, index, request, response, &mut sent);
+    let answer = timeout(total, asking).await;
     answer.unwrap_or_else(|_| {
         Err(match sent {
-            Sent::No => ServerCondition::TimedOut(patience),
-            Sent::Maybe => ServerCondition::silent_for(patience),
+            Sent::No => ServerCondition::TimedOut(total),
+            Sent::Maybe => ServerCondition::silent_for(total),
         })
     })
 }
@@ -215,7 +231,8 @@ async fn ask_until_answered(
             }
         };
         *sent = Sent::Maybe;
-        let frame = match pending.await {
+        let response = timeout(patience, pending).await;
+        let frame = match response.map_err(|_| ServerCondition::silent_for(patience))? {
             Ok(frame) => frame,
             Err(NoAnswer { sent: how, why }) => {
                 *sent = how;

@@ -2,9 +2,11 @@
 
 use super::security::Security;
 use crate::config::socket_path;
+use crate::tcp;
 use std::io;
 use std::pin::Pin;
 use std::task::{Context, Poll};
+use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 
@@ -22,17 +24,23 @@ impl std::panic::UnwindSafe for Socket {}
 impl std::panic::RefUnwindSafe for Socket {}
 
 impl Socket {
-    /// Connects, and completes the TLS handshake if `security` has certificates.
+    /// Connects, and completes the TLS handshake if `security` has certificates. `limit` applies to
+    /// each of these steps, but not to the lookup.
     #[cfg_attr(not(feature = "tls"), expect(unused_variables))]
-    pub(super) async fn open(address: &str, security: &Security) -> io::Result<Socket> {
-        let stream = connect(address).await?;
+    pub(super) async fn open(
+        address: &str,
+        security: &Security,
+        limit: Duration,
+    ) -> io::Result<Socket> {
+        let stream = connect(address, limit).await?;
         #[cfg(feature = "tls")]
         if let Some(connector) = &security.tls {
             let name = crate::tls::server_name(address)
                 .ok_or_else(|| io::Error::other("the host is not a valid name for TLS"))?;
             let connector = tokio_rustls::TlsConnector::from(connector.current());
             // The state of a handshake is large, and would enlarge the future of every call.
-            return Ok(Socket::Tls(Box::new(Box::pin(connector.connect(name, stream)).await?)));
+            let handshake = Box::pin(tokio::time::timeout(limit, connector.connect(name, stream)));
+            return Ok(Socket::Tls(Box::new(handshake.await??)));
         }
         Ok(Socket::Plain(stream))
     }
@@ -57,16 +65,14 @@ impl Socket {
     }
 }
 
-async fn connect(address: &str) -> io::Result<TcpStream> {
+async fn connect(address: &str, limit: Duration) -> io::Result<TcpStream> {
     // A connection is only read, written and shut down, so one type serves both kinds of sockets.
     #[cfg(unix)]
     if let Some(path) = socket_path(address) {
         let socket = tokio::net::UnixStream::connect(path).await?.into_std()?;
         return TcpStream::from_std(std::os::fd::OwnedFd::from(socket).into());
     }
-    let stream = TcpStream::connect(address).await?;
-    stream.set_nodelay(true)?;
-    Ok(stream)
+    Box::pin(tcp::connect(None, address, limit)).await
 }
 
 impl AsyncRead for Socket {

@@ -181,6 +181,7 @@ impl Settings<'_> {
         self.add_path("tls.peer.client_key", dialing.map(|pair| &pair.key));
         self.add_allowed_names("tls.peer", &policy.allowed);
         self.add_list("tls.peer.plaintext_listen", &policy.plaintext_listen);
+        self.add("tls.peer.dial_http_urls", policy.dial_http_urls);
         self.add("tls.peer.check_source", policy.check_source);
         self.add("tls.peer.guards_clients", policy.guards_clients);
         self.add_optional("tls.peer.transition", tls.peer_transition().map(|step| step.name()));

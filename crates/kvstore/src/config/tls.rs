@@ -71,6 +71,12 @@ impl TlsConfig {
         self.peer_policy.mode == TlsMode::On && self.peer_policy.client_auth
     }
 
+    /// Whether every peer that connects needs a certificate.
+    #[cfg(feature = "server")]
+    pub(crate) fn admits_only_verified_peers(&self) -> bool {
+        self.verifies_peers() && self.peer_transition().is_none()
+    }
+
     /// The step of the peers' move from plaintext to TLS.
     pub(crate) fn peer_transition(&self) -> Option<Transition> {
         self.peer_policy.transition.or(self.transition)
@@ -169,6 +175,8 @@ pub struct PeerPolicy {
     pub transition: Option<Transition>,
     /// The listeners that accept plaintext during that step. If this is empty, all of them do.
     pub plaintext_listen: Vec<String>,
+    /// Whether a server that admits only verified peers dials their http URLs in plaintext.
+    pub dial_http_urls: bool,
 }
 
 /// Restricts the certificates that a CA has signed. An empty list restricts nothing.

@@ -163,8 +163,12 @@ impl Settings {
         let id = self.id.as_str();
         let configured = || self.config.server(id).ok()?.name.as_deref();
         let name = self.name.as_deref().or_else(configured).unwrap_or(id);
+        // A proxy may end TLS in front of a plaintext listener.
+        let peer_urls = self.peer_urls_of(&self.initial_address);
+        let has_tls =
+            self.peer_has_tls() || peer_urls.is_some_and(|urls| urls.iter().all(|it| it.has_tls));
         UrlList::new(self.client_urls.clone())
-            .and_then(|urls| MemberAttributes::new(id, name, self.peer_has_tls(), urls))
+            .and_then(|urls| MemberAttributes::new(id, name, has_tls, urls))
             .unwrap_or_default()
     }
 

@@ -1,6 +1,7 @@
 //! The three gRPC calls that discovery needs.
 
 use std::io;
+use std::time::Duration;
 
 use bytes::Bytes;
 use http_body_util::{BodyExt, Full, Limited};
@@ -11,7 +12,6 @@ use kvstore::config::Url;
 use kvstore::tls::server_name;
 use prost::Message;
 use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 
 use super::super::settings::Settings;
@@ -80,7 +80,7 @@ impl Connector {
     }
 
     pub(super) async fn connect(&self) -> io::Result<Client> {
-        let socket = TcpStream::connect(&self.address).await?;
+        let socket = kvstore::tcp::connect(None, &self.address, Duration::MAX).await?;
         let (sender, scheme) = match &self.tls {
             None => (start_http2(socket).await?, "http"),
             Some(tls) => {

@@ -144,7 +144,7 @@ pub(in crate::client) async fn refresh_members(pool: &Weak<ServerPool>) {
     let order = pool.upgrade().map(|pool| pool.state().refresh_order());
     for index in order.unwrap_or_default() {
         let Some(pool) = pool.upgrade() else { return };
-        let report = diagnose::status(&pool, index, STATUS_TIMEOUT).await;
+        let report = diagnose::status(&pool, index, STATUS_TIMEOUT.into()).await;
         if report.is_ok_and(|report| pool.learn_from(index, &report)) {
             return;
         }

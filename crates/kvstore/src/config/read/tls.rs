@@ -30,7 +30,7 @@ const TLS_KEYS: [&str; 18] = [
     "http",
     "client",
 ];
-const PEER_KEYS: [&str; 15] = [
+const PEER_KEYS: [&str; 16] = [
     "mode",
     "cert",
     "key",
@@ -45,6 +45,7 @@ const PEER_KEYS: [&str; 15] = [
     "check_source",
     "guards_clients",
     "plaintext_listen",
+    "dial_http_urls",
     "transition",
 ];
 const HTTP_KEYS: [&str; 4] = ["cert", "key", "client_ca", "crl"];
@@ -127,6 +128,7 @@ fn peer_policy(peer: &Table<'_>, client_mode: TlsMode) -> Result<PeerPolicy, Con
         guards_clients: peer.flag("guards_clients")?.unwrap_or(client_mode != TlsMode::On),
         transition,
         plaintext_listen: super::servers::addresses(peer, "plaintext_listen")?,
+        dial_http_urls: peer.flag("dial_http_urls")?.unwrap_or(false),
     })
 }
 

@@ -15,7 +15,6 @@ use crate::server::error::ServeError;
 use crate::server::events::Event;
 use crate::server::events::event_log::EventLog;
 use crate::server::local::{LocalMember, Phase};
-use crate::server::peer::dial::CONNECT_TIMEOUT;
 use crate::server::peer::{OwnAddress, Peers};
 use crate::server::replica::{RunningReplica, clock_since};
 use crate::server::settings::Settings;
@@ -23,6 +22,9 @@ use crate::server::state::Server;
 use crate::server::warnings::new_cluster::missing_data_warning;
 use crate::service::Machine;
 use crate::store::{Store, StoreLimits};
+
+/// The pause before the kernel retransmits the first packet of a dial.
+const SYN_INTERVAL: Duration = Duration::from_secs(1);
 
 impl Settings {
     /// The bootstrap of a server with these settings.
@@ -57,7 +59,7 @@ impl Settings {
 pub(crate) fn discovery_time(listens_on: &[SocketAddr]) -> Duration {
     let dial = match listens_on.iter().all(|address| address.ip().is_loopback()) {
         true => RETRY_AFTER,
-        false => CONNECT_TIMEOUT + RETRY_AFTER,
+        false => SYN_INTERVAL + RETRY_AFTER,
     };
     dial * 2 + RETRY_AFTER
 }

@@ -29,7 +29,9 @@ pub(in crate::server) async fn run(server: SharedServer) {
             let silence: &mut Duration = silences.entry(listed.id).or_default();
             let response = server.peers.connections.response_of(listed);
             *silence = if response.is_some() { Duration::ZERO } else { *silence + CHECK_INTERVAL };
-            let silent = if *silence < silence_max { Presence::Awaited } else { Presence::Absent };
+            // A slow lookup or handshake may yet lead to a server that has data.
+            let is_awaited = *silence < silence_max || server.peers.connections.is_untried(listed);
+            let silent = if is_awaited { Presence::Awaited } else { Presence::Absent };
             runner.set_presence(listed.id, response.unwrap_or(silent));
         }
         if let Err(error) = server.advance_bootstrap() {

@@ -5,6 +5,8 @@
 //! An address that a peer claims for itself counts for nothing. A server that is not named may only
 //! request to join under an unused ID. See `docs/decisions/security.md#peer-certificates`.
 
+mod published_schemes;
+
 use std::rc::{Rc, Weak};
 use std::time::Duration;
 
@@ -12,6 +14,7 @@ use raft::bootstrap::{BootstrapStatus, ClusterInfo, ServerAddr};
 use raft::node::{Configuration, Index, Node, NodeId};
 use tokio::time::Instant;
 
+use self::published_schemes::PublishedSchemes;
 use super::credential::PeerCredential;
 use super::join_requests::JoinRequest;
 use super::open_connection::OpenConnection;
@@ -52,6 +55,7 @@ pub(crate) struct Authorizer {
     reported: Vec<Report>,
     /// The committed member list that this server has last sent to its peers.
     announced: Option<Index>,
+    pub(super) published_schemes: PublishedSchemes,
 }
 
 /// The member list of a peer. It ends with the connection that brought it.
@@ -72,6 +76,7 @@ impl Authorizer {
             configured: Vec::new(),
             reported: Vec::new(),
             announced: None,
+            published_schemes: PublishedSchemes::default(),
         }
     }
 

@@ -1,9 +1,12 @@
 //! Adds the servers that request to join from a reserved address.
 
+use std::collections::BTreeMap;
+use std::rc::Rc;
 use std::time::Duration;
 
 use raft::bootstrap::ServerAddr;
 use raft::node::{Member, Node};
+use tokio::task::{JoinHandle, spawn_local};
 use tokio::time::sleep;
 
 use super::Peers;
@@ -18,6 +21,8 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 /// Runs for as long as the server does.
 pub(crate) async fn run(server: SharedServer) {
     let mut last_logged = None;
+    // The dials run in parallel, so that one slow lookup delays no other server.
+    let mut dials = BTreeMap::<Member, JoinHandle<()>>::new();
     loop {
         let awaited = server.borrow().local.members().and_then(awaited_members);
         if let Some(text) = awaited.as_ref().filter(|_| awaited != last_logged) {
@@ -25,8 +30,11 @@ pub(crate) async fn run(server: SharedServer) {
         }
         last_logged = awaited;
         let claimants = server.borrow().peers.claimants(&server.borrow().local);
+        dials.retain(|_, dial| !dial.is_finished());
         for (member, at) in claimants {
-            claim(&server, member, &at).await;
+            let server = Rc::clone(&server);
+            let start = || spawn_local(async move { claim(&server, member, &at).await });
+            dials.entry(member).or_insert_with(start);
         }
         server.borrow_mut().record_configured_urls();
         sleep(CHECK_INTERVAL).await;

@@ -78,8 +78,8 @@ pub(super) struct PeerConnection {
     pub(super) other_program: Cell<Option<OtherProgram>>,
     /// The last attempt was accepted, but got no response.
     pub(super) is_mute: Cell<bool>,
-    /// Why the last attempt failed, if the cause was TLS.
-    pub(super) tls_failure: RefCell<Option<String>>,
+    /// The warning that the attempts to connect fail.
+    pub(super) failure: RefCell<Option<String>>,
     /// It is not needed any more.
     is_ended: Cell<bool>,
     /// The connection for snapshots beside this one.
@@ -111,8 +111,7 @@ impl PeerConnection {
     }
 
     pub(super) fn tls_warning(&self) -> Option<String> {
-        let reason = self.tls_failure.borrow();
-        Some(format!("cannot connect to {}: {}", self.to.id, reason.as_ref()?))
+        self.failure.borrow().clone().filter(|_| self.other_program.get().is_none())
     }
 
     pub(super) fn count_disconnect(&self) {
@@ -126,6 +125,15 @@ impl PeerConnection {
 }
 
 impl PeerConnections {
+    pub(super) fn is_needed(&self, to: &ServerAddr) -> bool {
+        self.connections.contains_key(to) && !self.unneeded.contains_key(to)
+    }
+
+    /// Whether the first attempt to connect to a server is still in flight.
+    pub(crate) fn is_untried(&self, listed: &ServerAddr) -> bool {
+        self.connections.get(listed).is_some_and(|it| it.dial_time.get().is_zero())
+    }
+
     /// A program that has refused this server may have data, for example if it is etcd. It stays
     /// awaited even after it has stopped. A frozen server may have data too.
     pub(crate) fn response_of(&self, listed: &ServerAddr) -> Option<Presence> {
@@ -187,7 +195,7 @@ impl PeerConnections {
             last_refusal: RefCell::default(),
             other_program: Cell::new(None),
             is_mute: Cell::default(),
-            tls_failure: RefCell::default(),
+            failure: RefCell::default(),
             is_ended: Cell::new(false),
             snapshots: SnapshotChannel::default(),
             sent_bytes: Cell::new(0),

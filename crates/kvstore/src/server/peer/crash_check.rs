@@ -46,7 +46,7 @@ impl LeaderCrashCheck {
                 | ConnectError::Tls(_),
             ) => CrashCheckResult::NotProven,
             Err(
-                ConnectError::Unreachable
+                ConnectError::Unreachable(_)
                 | ConnectError::NoTlsAnswer
                 | ConnectError::NoAnswer(_)
                 | ConnectError::OtherProgram(_),

@@ -1,5 +1,6 @@
 //! Connects to another server and shakes hands with it.
 
+use std::fmt;
 use std::io;
 use std::rc::Rc;
 use std::time::Duration;
@@ -16,10 +17,10 @@ use super::other_program::OtherProgram;
 use crate::config::{TlsMode, Url, host_of, socket_path};
 use crate::peer_identity::PeerSession;
 use crate::server::events::etcd;
-use crate::server::net::source_address::{connect_from, source_address};
+use crate::server::net::source_address::{connect_within, source_address};
 use crate::server::net::stream_listener::UNIX_REMOTE;
 use crate::server::platform;
-use crate::server::state::SharedServer;
+use crate::server::state::{Server, SharedServer};
 use crate::server::tls::connect_unverified;
 use crate::tls::{Remote, explain};
 use crate::transport::buffered_socket::BufferedSocket;
@@ -27,11 +28,17 @@ use crate::wire::frame::{self, HANDSHAKE_FRAME_BYTES_MAX};
 use crate::wire::handshake::{Answer, Hello, Refused, RefusedReason, Role, Timing, VersionRange};
 use crate::wire::relay::{Directions, RELAY_HELLO};
 
-/// How long a server may take to accept a connection and to answer its handshake.
-pub(crate) const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
+/// How long an IP address may take to accept a connection. The lookup has its own limit. A dial is
+/// retried at once, so a longer wait would only leave longer pauses between the kernel's SYNs.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// How long the TLS handshake may take. The other server queues the handshakes of peers.
-const TLS_TIMEOUT: Duration = Duration::from_secs(3);
+/// How long the TLS handshake may take, and then the hello. Packets may be lost, a proxy may have
+/// to connect first, and the other server may look up the names in this server's certificate.
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// How long data may stay unacknowledged in addition to an election timeout. On a long link, a
+/// packet may then be lost twice.
+const RETRANSMISSION_TIME: Duration = Duration::from_secs(1);
 
 /// How long a dial may take before the next URL of the same peer is tried in parallel.
 const NEXT_URL_AFTER: Duration = Duration::from_millis(100);
@@ -54,11 +61,17 @@ enum Scheme {
     Tls,
 }
 
+impl Scheme {
+    fn of(has_tls: bool) -> Scheme {
+        if has_tls { Scheme::Tls } else { Scheme::Plaintext }
+    }
+}
+
 pub(super) enum ConnectError {
     /// The machine is there, and no process listens at the address.
     NobodyListens,
-    /// No program answers, for whatever reason.
-    Unreachable,
+    /// The lookup or the connection has failed, for this reason.
+    Unreachable(String),
     /// A program accepts the connection and does not answer in time.
     NoAnswer(Rc<BufferedSocket>),
     /// The same, during the TLS handshake.
@@ -76,16 +89,37 @@ pub(super) enum ConnectError {
 }
 
 impl ConnectError {
+    /// Whether a server has responded, and one side has rejected the other.
+    pub(super) fn is_refusal(&self) -> bool {
+        matches!(self, Self::Refused(_) | Self::TlsRequired(_) | Self::RolledBack(_) | Self::Tls(_))
+    }
+
     /// Orders the errors of the URLs of one peer; the highest is reported. In particular, its
     /// process counts as gone only if every URL refuses the connection.
     fn weight(&self) -> u8 {
         match self {
             Self::NobodyListens => 0,
-            Self::Unreachable => 1,
+            Self::Unreachable(_) => 1,
             Self::NoAnswer(_) | Self::NoTlsAnswer | Self::OtherProgram(_) => 2,
             Self::Tls(_) => 3,
             Self::Refused(_) | Self::TlsRequired(_) => 4,
             Self::RolledBack(_) => 5,
+        }
+    }
+}
+
+impl fmt::Display for ConnectError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::NobodyListens => f.write_str("connection refused"),
+            Self::NoAnswer(_) => f.write_str("the handshake timed out"),
+            Self::NoTlsAnswer => f.write_str("the TLS handshake timed out"),
+            Self::OtherProgram(program) => write!(f, "{program} responds"),
+            Self::Unreachable(reason)
+            | Self::Refused(reason)
+            | Self::TlsRequired(reason)
+            | Self::RolledBack(reason)
+            | Self::Tls(reason) => f.write_str(reason),
         }
     }
 }
@@ -95,7 +129,10 @@ impl From<io::Error> for ConnectError {
         match (explain(&error, Remote::Peer), error.kind()) {
             (Some(reason), _) => ConnectError::Tls(reason),
             (None, io::ErrorKind::ConnectionRefused) => ConnectError::NobodyListens,
-            (None, _) => ConnectError::Unreachable,
+            (None, io::ErrorKind::UnexpectedEof) => {
+                ConnectError::Unreachable("connection closed during the handshake".to_owned())
+            }
+            (None, _) => ConnectError::Unreachable(error.to_string()),
         }
     }
 }
@@ -123,9 +160,7 @@ pub(super) async fn connect(
 ) -> Result<Handshaken, ConnectError> {
     let urls = server.borrow().authorizer.urls_of(&server.borrow().local, address);
     if urls.is_empty() {
-        let has_tls = server.borrow().settings.peer_has_tls();
-        let url = Url { has_tls, address: address.to_owned() };
-        return connect_url(server, to, &url, purpose).await;
+        return connect_unlisted(server, to, address, purpose).await;
     }
     let (mut urls, mut dials) = (urls.into_iter().peekable(), JoinSet::new());
     let mut failure = ConnectError::NobodyListens;
@@ -137,14 +172,16 @@ pub(super) async fn connect(
                 patience = CONNECT_TIMEOUT;
             }
             let (server, to) = (Rc::clone(server), to.cloned());
-            dials
-                .spawn_local(async move { connect_url(&server, to.as_ref(), &url, purpose).await });
+            let scheme = server.borrow().scheme_for(address, &url);
+            dials.spawn_local(async move {
+                connect_url(&server, to.as_ref(), (scheme, &url.address), purpose).await
+            });
         }
         let ended = tokio::select! {
             ended = dials.join_next() => ended,
             () = sleep(patience), if urls.len() > 0 => continue,
         };
-        match ended.map(|result| result.unwrap_or(Err(ConnectError::Unreachable))) {
+        match ended.map(|result| result.map_err(io::Error::from)?) {
             Some(Ok(handshaken)) => return Ok(handshaken),
             Some(Err(error)) => {
                 failure = std::cmp::max_by_key(error, failure, ConnectError::weight)
@@ -154,18 +191,66 @@ pub(super) async fn connect(
     }
 }
 
+/// Dials an address that has no URLs with this server's own scheme. With etcd's flags, the scheme
+/// that the member has published comes next, because members change theirs one at a time.
+async fn connect_unlisted(
+    server: &SharedServer,
+    to: Option<&ServerAddr>,
+    address: &str,
+    purpose: Purpose,
+) -> Result<Handshaken, ConnectError> {
+    let own = Scheme::of(server.borrow().settings.peer_has_tls());
+    let failure = match connect_url(server, to, (own, address), purpose).await {
+        result @ (Ok(_) | Err(ConnectError::NobodyListens)) => return result,
+        Err(failure) => failure,
+    };
+    let published = server.borrow_mut().published_scheme(address);
+    let Some(other) = published.filter(|scheme| *scheme != own) else { return Err(failure) };
+    let result = connect_url(server, to, (other, address), purpose).await;
+    result.map_err(|error| std::cmp::max_by_key(failure, error, ConnectError::weight))
+}
+
+impl Server {
+    /// A server that admits only verified peers sends its data in plaintext only with
+    /// `dial_http_urls`, and only to a URL that an administrator has given as http.
+    fn scheme_for(&self, address: &str, url: &Url) -> Scheme {
+        let settings = &self.settings;
+        // The settings of a restart may be outdated, and the reports of peers may be forged.
+        let is_recorded = match self.local.members().and_then(|it| it.urls_of(address)) {
+            Some(recorded) => Url::parse_peers(recorded).any(|it| it == *url),
+            None => {
+                !settings.config.node.cluster_exists
+                    && settings.peer_urls_of(address).is_some_and(|urls| urls.contains(url))
+            }
+        };
+        let may_use_plaintext = settings.config.tls.as_ref().is_none_or(|tls| {
+            !tls.admits_only_verified_peers() || tls.peer_policy.dial_http_urls && is_recorded
+        });
+        Scheme::of(url.has_tls || !may_use_plaintext)
+    }
+
+    /// The scheme that the log has for the member at `address`, if this server may use it.
+    fn published_scheme(&mut self, address: &str) -> Option<Scheme> {
+        let Server { settings, local, authorizer, .. } = self;
+        let tls = settings.config.tls.as_ref().filter(|tls| tls.admits_only_verified_peers());
+        if !settings.config.node.prefer_listed_addr
+            || tls.is_some_and(|tls| !tls.peer_policy.dial_http_urls)
+        {
+            return None;
+        }
+        let (member, _) = local.members()?.addresses().find(|(_, at)| *at == address)?;
+        authorizer.published_schemes.has_tls(local.replica_mut()?, member).map(Scheme::of)
+    }
+}
+
 async fn connect_url(
     server: &SharedServer,
     to: Option<&ServerAddr>,
-    url: &Url,
+    (scheme, address): (Scheme, &str),
     purpose: Purpose,
 ) -> Result<Handshaken, ConnectError> {
     let settings = Rc::clone(&server.borrow().settings);
     let tls = settings.config.tls.as_ref().filter(|tls| tls.peer_policy.mode != TlsMode::Off);
-    // A server that admits only verified peers never sends its data in plaintext.
-    let is_strict = tls.is_some_and(|tls| tls.verifies_peers() && tls.peer_transition().is_none());
-    let scheme = if url.has_tls || is_strict { Scheme::Tls } else { Scheme::Plaintext };
-    let address = url.address.as_str();
     let mut result = shake_hands(server, to, (scheme, address), purpose).await;
     // Members move to TLS one at a time. A URL with TLS never falls back to plaintext.
     if (tls.is_some() || server.borrow().local.knows_members())
@@ -185,19 +270,22 @@ async fn connect_url(
     })
 }
 
+/// An operator who raises the election timeout has a slow network, so every limit follows it.
+fn limit(server: &SharedServer, at_least: Duration) -> Duration {
+    server.borrow().settings.election_timeout_max().max(at_least)
+}
+
 /// Opens a connection. Returns what it has already read.
 async fn open(
     server: &SharedServer,
     (scheme, address): (Scheme, &str),
 ) -> Result<(BufferedSocket, BytesMut, Option<PeerCredential>), ConnectError> {
-    let timed_out = |_| io::Error::from(io::ErrorKind::TimedOut);
     let source =
         source_address(&server.borrow().settings.config.node, &server.borrow().local.address);
-    let socket =
-        timeout(CONNECT_TIMEOUT, connect_from(source, address)).await.map_err(timed_out)??;
+    let socket = connect_within(source, address, limit(server, CONNECT_TIMEOUT)).await?;
     // What the other side does not acknowledge for so long is lost with the connection: after a
     // partition a new one works at once, where the old one would wait for its own timers.
-    let unacknowledged_max = server.borrow().settings.election_timeout_max();
+    let unacknowledged_max = server.borrow().settings.election_timeout_max() + RETRANSMISSION_TIME;
     if socket_path(address).is_none() {
         platform::set_unacknowledged_max(&socket, unacknowledged_max)?;
     }
@@ -207,13 +295,14 @@ async fn open(
     let tls = server.borrow().tls.clone().filter(|it| it.config.peer_policy.mode != TlsMode::Off);
     let needs_certificate = tls.as_ref().is_some_and(|tls| tls.config.verifies_peers());
     let remote = socket.peer_addr().unwrap_or(UNIX_REMOTE);
+    let limit = limit(server, HANDSHAKE_TIMEOUT);
     let tls = match tls {
-        Some(tls) => timeout(TLS_TIMEOUT, tls.connect(&socket, address)).await,
-        None => timeout(TLS_TIMEOUT, connect_unverified(&socket, address)).await,
+        Some(tls) => timeout(limit, tls.connect(&socket, address)).await,
+        None => timeout(limit, connect_unverified(&socket, address)).await,
     };
     let tls = tls.map_err(|_| ConnectError::NoTlsAnswer)??;
     if needs_certificate && tls.peer.is_none() {
-        return Err(ConnectError::Unreachable);
+        return Err(ConnectError::Tls("the peer's certificate cannot be read".to_owned()));
     }
     let certificate = tls.peer.map(|certificate| PeerCredential::new(certificate, remote));
     Ok((BufferedSocket::with_tls(socket, Some(tls.session)), tls.input, certificate))
@@ -258,7 +347,7 @@ async fn shake_hands(
         .map_err(io::Error::other)?;
     socket.flush();
     let answer = read_answer(&socket, &mut input);
-    let Ok(answer) = timeout(CONNECT_TIMEOUT, answer).await else {
+    let Ok(answer) = timeout(limit(server, HANDSHAKE_TIMEOUT), answer).await else {
         return Err(match input.is_empty() {
             true => ConnectError::NoAnswer(socket),
             false => ConnectError::OtherProgram(OtherProgram::recognise(&input)),
@@ -290,7 +379,8 @@ async fn shake_hands(
             check_name(certificate.as_ref(), session.member.id, address)?;
             // This server may have taken another incarnation meanwhile.
             if me != server.borrow().local.me {
-                return Err(ConnectError::Unreachable);
+                let reason = "this server has taken a new incarnation";
+                return Err(ConnectError::Unreachable(reason.to_owned()));
             }
             Ok(Handshaken { socket, session, certificate, timing: welcome.timing, input })
         }

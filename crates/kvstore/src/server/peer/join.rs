@@ -150,8 +150,8 @@ async fn announce_once(server: &SharedServer, address: &str) -> Option<String> {
                 let program = dial::read_late_answer(&socket).await;
                 return Some(program.map_or_else(nobody_answers, other_program));
             }
-            Err(ConnectError::Unreachable | ConnectError::NoTlsAnswer) => {
-                return Some(nobody_answers());
+            Err(error @ (ConnectError::Unreachable(_) | ConnectError::NoTlsAnswer)) => {
+                return Some(format!("{error}; retrying"));
             }
         };
     // The operator has named this address, so the server there may report the members.

@@ -17,17 +17,22 @@ use super::dial::{ConnectError, Handshaken, Purpose, connect, read_late_answer};
 use super::open_connection::OpenConnection;
 use super::other_program::OtherProgram;
 use super::{Peers, Relocation, inbound, rollback, snapshots};
+use crate::event::record::{Level, Record};
 use crate::peer_identity::{RETRY_AFTER, rollback_evidence};
 use crate::server::events::Event;
 use crate::server::local::{LocalMember, Phase};
 use crate::server::state::{Server, SharedServer};
 use crate::server::warnings::PeerWarning;
 use crate::wire::handshake::Timing;
+use crate::wire::texts::CHECK_THE_NETWORK;
 
 /// Between two attempts to connect of which the next may tell more: while a leader may have
 /// crashed, since a process that is about to die may still have a dial accepted; and when a server
 /// connects that was not there, since it may do so just before it listens.
 const RETRY_SOON_AFTER: Duration = Duration::from_millis(5);
+
+/// How long dials must fail before that is reported. A restart of a peer usually takes less.
+const FAILURE_GRACE: Duration = Duration::from_secs(3);
 
 /// Keeps connections to all servers that this one may have to send something to.
 pub(crate) async fn follow_members(server: SharedServer) {
@@ -88,6 +93,7 @@ impl Peers {
 
 /// Keeps a connection open for as long as it is needed.
 async fn run(server: SharedServer, connection: Rc<PeerConnection>) {
+    let mut last_connected = Instant::now();
     while !connection.is_ended() {
         // Only a dial that began after the leader hung up says anything about it.
         let check = connection.crash_check.take();
@@ -108,18 +114,17 @@ async fn run(server: SharedServer, connection: Rc<PeerConnection>) {
             _ => {}
         }
         observe_program(&server, &connection, &result);
-        let is_answered = matches!(
-            result,
-            Ok(_)
-                | Err(ConnectError::Refused(_)
-                    | ConnectError::RolledBack(_)
-                    | ConnectError::TlsRequired(_)
-                    | ConnectError::Tls(_))
-        );
+        let is_answered = result.as_ref().err().is_none_or(ConnectError::is_refusal);
         let end = match result {
-            Ok(handshaken) => serve(&server, &connection, handshaken).await,
+            Ok(handshaken) => {
+                connection.failure.take();
+                let end = serve(&server, &connection, handshaken).await;
+                last_connected = Instant::now();
+                end
+            }
             Err(error) => {
                 report_refusal(&server, &connection, &error);
+                report_failure(&server, &connection, &error, last_connected);
                 ConnectionEnd::Lost
             }
         };
@@ -157,10 +162,6 @@ fn observe_program(
     connection
         .is_mute
         .set(matches!(result, Err(ConnectError::NoAnswer(_) | ConnectError::NoTlsAnswer)));
-    connection.tls_failure.replace(match result {
-        Err(ConnectError::Tls(reason)) => Some(reason.clone()),
-        _ => None,
-    });
     match result {
         Err(ConnectError::OtherProgram(program)) => {
             warn_of_program(server, connection, Some(*program));
@@ -194,15 +195,37 @@ fn warn_of_program(
     }
 }
 
-/// A server that is down is no news; one that answers and refuses is.
-fn report_refusal(server: &SharedServer, connection: &PeerConnection, error: &ConnectError) {
-    let reason = match error {
-        ConnectError::Refused(reason)
-        | ConnectError::RolledBack(reason)
-        | ConnectError::TlsRequired(reason)
-        | ConnectError::Tls(reason) => reason,
-        _ => return,
+/// Sets the warning for `status`, and logs each new cause that has no event of its own.
+fn report_failure(
+    server: &SharedServer,
+    connection: &PeerConnection,
+    error: &ConnectError,
+    since: Instant,
+) {
+    let (server, ServerAddr { id, address }) = (server.borrow(), &connection.to);
+    let text = match error {
+        _ if !server.peers.connections.is_needed(&connection.to) => {
+            return drop(connection.failure.take());
+        }
+        ConnectError::Tls(reason) => format!("cannot connect to {id}: {reason}"),
+        _ if since.elapsed() < FAILURE_GRACE => return,
+        _ if error.is_refusal() => format!("cannot connect to {id} at {address}: {error}"),
+        _ => format!("cannot connect to {id} at {address}: {error}; {CHECK_THE_NETWORK}"),
     };
+    let is_new = connection.failure.replace(Some(text.clone())).as_ref() != Some(&text);
+    let has_event = error.is_refusal() || connection.other_program.get().is_some();
+    if is_new && !has_event {
+        let record = Record::new(Level::Warn, "peer-unreachable", text.clone()).group(text);
+        server.events.log(record.field("peer", *id).field("reason", error.to_string()));
+    }
+}
+
+/// Logs the refusal of a server at once, because it does not end by itself.
+fn report_refusal(server: &SharedServer, connection: &PeerConnection, error: &ConnectError) {
+    if !error.is_refusal() {
+        return;
+    }
+    let reason = &error.to_string();
     if *connection.last_refusal.borrow() != *reason {
         connection.last_refusal.replace(reason.clone());
         let event = Event::PeerRefused { peer: connection.to.id, reason: reason.clone() };

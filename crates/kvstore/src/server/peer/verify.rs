@@ -2,11 +2,12 @@
 //! when a dial has reached it and it is recorded durably.
 
 use std::io;
+use std::time::Duration;
 
 use raft::bootstrap::ServerAddr;
 use raft::driver::Input;
 use raft::storage::{DataDirError, EpochCheck};
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 use super::Peers;
 use super::dial::{self, Purpose};
@@ -15,6 +16,10 @@ use crate::server::local::LocalMember;
 use crate::server::state::{Server, SharedServer};
 use crate::server::warnings::PeerWarning;
 use crate::wire::peer::PeerMessage;
+
+/// No dial begins after [`VERIFY_TIMEOUT`], but one that is in flight, with a slow lookup for
+/// example, may take until this time.
+const SLOW_VERIFY_TIMEOUT: Duration = Duration::from_secs(6);
 
 impl Peers {
     /// Whether a dial has reached the start of a peer that its connection names.
@@ -91,16 +96,17 @@ pub(super) async fn verify_by_dial_back(
     at: ServerAddr,
 ) -> bool {
     let is_decided = || server.borrow().peers.is_decided(&server.borrow().local, peer);
-    let reached = async {
-        while !is_decided() {
+    let started = Instant::now();
+    let dials = async {
+        while !is_decided() && started.elapsed() < VERIFY_TIMEOUT {
             dial_back(server, &at).await;
-            if is_decided() {
-                return;
+            if !is_decided() {
+                sleep(RETRY_AFTER).await;
             }
-            sleep(RETRY_AFTER).await;
         }
     };
-    if timeout(VERIFY_TIMEOUT, reached).await.is_ok() {
+    let _ = timeout(SLOW_VERIFY_TIMEOUT, dials).await;
+    if is_decided() {
         return true;
     }
     let (ServerAddr { id, address }, boot) = (&at, peer.epoch.boot_id.boot);
