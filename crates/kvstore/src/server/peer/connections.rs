@@ -110,7 +110,7 @@ impl PeerConnection {
         ))
     }
 
-    pub(super) fn tls_warning(&self) -> Option<String> {
+    pub(super) fn dial_warning(&self) -> Option<String> {
         self.failure.borrow().clone().filter(|_| self.other_program.get().is_none())
     }
 

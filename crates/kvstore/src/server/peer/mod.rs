@@ -177,10 +177,10 @@ impl Peers {
         }
     }
 
-    /// Warnings of the programs that listen where servers should, and of failed TLS handshakes.
-    pub(super) fn other_programs(&self) -> impl Iterator<Item = String> {
+    /// Why this server cannot connect to others.
+    pub(super) fn dial_warnings(&self) -> impl Iterator<Item = String> {
         let warnings =
-            self.connections.iter().map(|it| [it.other_program_warning(), it.tls_warning()]);
+            self.connections.iter().map(|it| [it.other_program_warning(), it.dial_warning()]);
         warnings.flatten().flatten()
     }
 

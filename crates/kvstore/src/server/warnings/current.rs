@@ -36,7 +36,7 @@ impl Server {
         texts.extend(security_warnings(local, self.tls.as_deref()));
         texts.extend(oversized_revision(local, self.maintenance.history_config()));
         texts.extend(self.warnings.other_cluster());
-        texts.extend(self.peers.other_programs());
+        texts.extend(self.peers.dial_warnings());
         let about_peers = self.warnings.about_peers.iter();
         let current =
             about_peers.filter(|((about, it), seen)| seen.is_current(&self.peers, *about, *it));
