@@ -1,11 +1,10 @@
 //! A server's TLS settings, for a program that uses its ports before the server starts.
 
-use std::net::{IpAddr, SocketAddr};
+use std::net::IpAddr;
 use std::path::Path;
 use std::sync::Arc;
 
 use rustls::client::ResolvesClientCert;
-use rustls::pki_types::CertificateDer;
 use rustls::sign::CertifiedKey;
 use rustls::{ClientConfig, ServerConfig, SignatureScheme};
 
@@ -16,7 +15,7 @@ use crate::config::Config;
 use crate::server::error::ServeError;
 use crate::server::net::source_address::source_address;
 
-/// The configurations for HTTP/1 between peers, and for the listeners of metrics.
+/// The configurations for dialing peers with HTTP/1, and for the listeners of metrics.
 #[derive(Debug)]
 pub struct StandaloneTls {
     tls: Option<ServerTls>,
@@ -68,16 +67,10 @@ impl StandaloneTls {
         Some(Arc::new(config))
     }
 
-    /// `None` if peers use plaintext.
-    #[must_use]
-    pub fn for_accepting_peers(&self) -> Option<Arc<ServerConfig>> {
-        self.server_config(Purpose::PeerHttp)
-    }
-
     /// `None` if clients use plaintext.
     #[must_use]
     pub fn for_metrics(&self) -> Option<Arc<ServerConfig>> {
-        self.server_config(Purpose::Metrics)
+        Some(Arc::clone(&self.tls.as_ref()?.credentials().profile(Purpose::Metrics)?.config))
     }
 
     /// For connections to the client port of another member. They show no certificate.
@@ -114,24 +107,5 @@ impl StandaloneTls {
         let (identity, allowed) = (own.identity.clone(), Default::default());
         let paths = ProfilePaths { identity, allowed, ..tls.paths.http.clone()? };
         Dialer::new(&paths, &tls.credentials().files, &tls.paths.protocol, &tls.names).ok()
-    }
-
-    /// Checks the certificates of a peer that has connected from `source`. `members` are the
-    /// addresses of the cluster's servers.
-    ///
-    /// # Errors
-    /// Why the server would refuse this peer.
-    pub async fn check_peer(
-        &self,
-        chain: Vec<CertificateDer<'static>>,
-        source: SocketAddr,
-        members: &[String],
-    ) -> Result<(), String> {
-        let tls = self.tls.as_ref().ok_or("this member has no TLS settings")?;
-        tls.check_peer_http(chain, source, members).await
-    }
-
-    fn server_config(&self, purpose: Purpose) -> Option<Arc<ServerConfig>> {
-        Some(Arc::clone(&self.tls.as_ref()?.credentials().profile(purpose)?.config))
     }
 }
