@@ -5,6 +5,7 @@ package network
 import (
 	"encoding/binary"
 	"net/netip"
+	"slices"
 
 	"golang.org/x/sys/unix"
 )
@@ -21,8 +22,7 @@ const (
 )
 
 // A packet has one or more TCP segments, because the devices offload the segmentation. That saves
-// most of the router's CPU time on fast links. They also offload TCP's checksum, so the receiver
-// does not verify it.
+// most of the router's CPU time on fast links.
 type packet []byte
 
 func (p packet) ip() []byte { return p[offloadBytes : offloadBytes+ipBytes] }
@@ -41,16 +41,27 @@ func (p packet) isFromDialer() bool {
 	return binary.BigEndian.Uint16(p[offloadBytes+ipBytes:]) >= dialerPortMin
 }
 
-// setAddresses also updates the checksum of the IP header (RFC 1071).
+// setAddresses also updates the checksums.
 func (p packet) setAddresses(source, destination netip.Addr) {
-	header := p.ip()
+	header, segment := p.ip(), p[offloadBytes+ipBytes:]
 	copy(header[12:], source.AsSlice())
 	copy(header[16:], destination.AsSlice())
-	clear(header[10:12])
+	setChecksum(header[10:12], header)
+	// The receiver does not verify an offloaded checksum. Only a few packets, such as resets, have
+	// a real one.
+	if p[0]&unix.VIRTIO_NET_HDR_F_NEEDS_CSUM == 0 {
+		length := binary.BigEndian.AppendUint16(nil, uint16(len(segment)))
+		setChecksum(segment[16:18], header[12:], []byte{0, unix.IPPROTO_TCP}, length, segment)
+	}
+}
+
+// setChecksum stores the checksum of RFC 1071 in a field, which is inside one of the parts.
+func setChecksum(field []byte, parts ...[]byte) {
+	clear(field)
 	var sum uint32
-	for i := 0; i < ipBytes; i += 2 {
-		sum += uint32(binary.BigEndian.Uint16(header[i:]))
+	for i, value := range slices.Concat(parts...) {
+		sum += uint32(value) << (8 * (1 - i%2))
 	}
 	sum = sum&0xffff + sum>>16
-	binary.BigEndian.PutUint16(header[10:], ^uint16(sum+sum>>16))
+	binary.BigEndian.PutUint16(field, ^uint16(sum+sum>>16))
 }
