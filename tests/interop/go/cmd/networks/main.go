@@ -120,11 +120,14 @@ func runPlan(p *plan) *trial {
 // summarize reports whether the run has passed.
 func summarize(trials []*trial) bool {
 	counts := map[verdict]int{}
+	var steps, completed int
 	for _, t := range trials {
 		counts[t.verdict]++
+		steps, completed = steps+len(t.plan.steps), completed+len(t.control.completed())
 	}
 	summary.Printf("%d networks: %d passed, %d takeovers refused in time, %d failed, %d undecided",
 		len(trials), counts[passed], counts[refused], counts[failed], counts[undecided])
+	summary.Printf("etcd completed %d of %d steps", completed, steps)
 	for _, t := range trials {
 		if t.verdict == failed {
 			summary.Printf("failed: %s", t.plan.flags)
