@@ -84,6 +84,7 @@ pub(crate) fn trials() -> Vec<Trial> {
         trial("takeover::the_printed_way_back_works", no_etcdctl.as_deref(), way_back::as_printed),
         trial("takeover::an_http_proxy_is_refused", etcd, links::http_proxy),
         trial("takeover::a_certificate_that_names_no_member_is_refused", etcd, links::certificate),
+        trial("takeover::peer_urls_may_mix_schemes", etcd, links::mixed_schemes),
         trial("takeover::no_fence_without_peer_connections", etcd, links::unconnected_majority),
         trial("takeover::a_member_that_only_dials_joins", etcd, links::member_that_only_dials),
         trial("takeover::a_member_that_cannot_dial_joins", etcd, links::member_that_cannot_dial),

@@ -165,28 +165,45 @@ pub(super) fn member_that_cannot_dial() {
     members[2].wait_for_text("continues after its entry");
 }
 
-/// The takeover's HTTP requests pass with a certificate that names no member.
-pub(super) fn certificate() {
-    let mut site = Site::new(3);
-    let ca = Ca::new("ca");
+/// Members with verified peer certificates, and peer URLs with these schemes. They skip the check
+/// of source addresses, with the last flag.
+fn site_with_certificates(schemes: &[&str]) -> Site {
+    let (mut site, ca) = (Site::new(schemes.len()), Ca::new("ca"));
     fs::write(site.path("ca.pem"), &ca.root).unwrap();
-    let peers = Vec::from_iter((0..3).map(|it| format!("m{it}=https://{}", site.addresses[it][0])));
-    for member in 0..3 {
-        let peer = site.addresses[member][0];
-        let (own, nameless) = (server(&peer.ip().to_string()), client("peer"));
-        for (name, pair) in [(member.to_string(), own), ("nameless".to_owned(), nameless)] {
-            let pair = ca.issue(pair);
-            fs::write(site.path(&format!("{name}.pem")), pair.cert).unwrap();
-            fs::write(site.path(&format!("{name}.key")), pair.key).unwrap();
-        }
+    let hosts = site.addresses.iter().map(|[peer, _]| server(&peer.ip().to_string()));
+    let own = hosts.enumerate().map(|(member, params)| (member.to_string(), params));
+    for (name, params) in own.chain([("nameless".to_owned(), client("peer"))]) {
+        let pair = ca.issue(params);
+        fs::write(site.path(&format!("{name}.pem")), pair.cert).unwrap();
+        fs::write(site.path(&format!("{name}.key")), pair.key).unwrap();
+    }
+    let urls = schemes.iter().zip(&site.addresses).map(|(it, [peer, _])| format!("{it}://{peer}"));
+    let urls = Vec::from_iter(urls.enumerate());
+    let peers = Vec::from_iter(urls.iter().map(|(member, url)| format!("m{member}={url}")));
+    for (member, url) in urls {
         site.extra[member] = format!(
             "--peer-cert-file {member}.pem --peer-key-file {member}.key --peer-trusted-ca-file \
-             ca.pem --peer-client-cert-auth --listen-peer-urls https://{peer} --initial-cluster {} \
-             --initial-advertise-peer-urls https://{peer} \
-             --experimental-peer-skip-client-san-verification",
+             ca.pem --peer-client-cert-auth --listen-peer-urls {url} --initial-cluster {} \
+             --initial-advertise-peer-urls {url} --experimental-peer-skip-client-san-verification",
             peers.join(",")
         );
     }
+    site
+}
+
+/// The rehearsal must choose the same schemes as the server, which finds the URLs in its log.
+pub(super) fn mixed_schemes() {
+    let site = site_with_certificates(&["https", "http"]);
+    let mut members = site.start_etcd();
+    (0..2).for_each(|member| drop(site.put(member, "value")));
+    (0..2).for_each(|member| site.replace(&mut members, member, "kvctl etcd"));
+    members[0].wait_for_text("ready to serve");
+    site.expect(1, &Value::Null, "value");
+}
+
+/// The takeover's HTTP requests pass with a certificate that names no member.
+pub(super) fn certificate() {
+    let mut site = site_with_certificates(&["https"; 3]);
     let mut members = site.start_etcd();
     site.put(0, "value");
     site.expect_check(0, "kvctl can take over");

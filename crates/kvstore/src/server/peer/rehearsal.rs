@@ -70,6 +70,8 @@ impl Rehearsal {
                 peer_urls,
                 ..ServerConfig::default()
             }));
+        // As at a bootstrap, these URLs are trusted like those in the log, which will record them.
+        launch.config.node.cluster_exists = false;
         (launch.address, launch.data) = (Some(own), Some(scratch.to_owned()));
         let wake = Arc::default();
         let settings = Settings::new(&launch, &wake)?;
@@ -92,21 +94,18 @@ impl Rehearsal {
         let id = NodeId::new(&server_id(member));
         let id = id.map_err(|error| DialError::Refused(error.to_string()))?;
         let to = ServerAddr { id, address: address.to_owned() };
-        let program = match connect(&self.0, Some(&to), address, Purpose::Raft).await {
-            Ok(_) => return Ok(()),
-            Err(
-                ConnectError::Refused(reason)
-                | ConnectError::TlsRequired(reason)
-                | ConnectError::RolledBack(reason)
-                | ConnectError::Tls(reason),
-            ) => return Err(DialError::Refused(reason)),
-            Err(ConnectError::OtherProgram(program)) => Some(program),
-            Err(ConnectError::NoAnswer(socket)) => read_late_answer(&socket).await,
-            Err(_) => None,
+        let Err(mut error) = connect(&self.0, Some(&to), address, Purpose::Raft).await else {
+            return Ok(());
         };
-        Err(match program {
-            Some(program) => DialError::Refused(format!("{program} responds at {address}")),
-            None => DialError::Unreachable(format!("there is no response from {address}")),
+        if let ConnectError::NoAnswer(socket) = &error
+            && let Some(program) = read_late_answer(socket).await
+        {
+            error = ConnectError::OtherProgram(program);
+        }
+        Err(match error {
+            ConnectError::OtherProgram(_) => DialError::Refused(format!("{error} at {address}")),
+            _ if error.is_refusal() => DialError::Refused(error.to_string()),
+            _ => DialError::Unreachable(format!("{address}: {error}")),
         })
     }
 
