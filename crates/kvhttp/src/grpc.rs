@@ -16,13 +16,14 @@ use kvstore::service::Caller;
 use tokio::time::sleep;
 use tonic::{Code, Status};
 
-use crate::etcd::errors;
+use crate::body::RequestBody;
+use crate::errors;
 use crate::metrics::CallCounts;
 use crate::rpc::{
     Chunks, Credentials, Encoded, Encoding, Gzip, Metadata, Output, RequestSource, Reservation,
     ResponseAborted, Route, Routes, STREAM_MESSAGE_BYTES_MAX, Worker, dispatch, message_too_large,
 };
-use crate::transport::{RequestBody, Responder, Sender};
+use crate::sender::{Responder, Sender};
 
 /// A flag for compression, and the length of the message.
 const PREFIX_BYTES: usize = 5;
@@ -67,7 +68,7 @@ pub(crate) async fn serve(
         drop(head);
         let messages = Messages::new(worker, route, body, is_gzip.then(|| worker.gzip.clone()));
         match dispatch(worker, route, (metadata, caller), messages).await {
-            Err(status) if is_login => Err(errors::resumable_login(status, metadata)),
+            Err(status) if is_login => Err(resumable_login(status, metadata)),
             result => result,
         }
     };
@@ -112,6 +113,16 @@ pub(crate) async fn serve(
         Err(status) => status.add_header(&mut trailers).map_err(|_| ResponseAborted)?,
     }
     sender.end_with(trailers)
+}
+
+/// Like [`errors::resumable`], for a login. The Go client logs in before it opens a stream, and
+/// ends its watches if that fails with any of etcd's texts.
+#[cold]
+fn resumable_login(status: Status, metadata: Metadata) -> Status {
+    use errors::{is_one_of, no_leader, not_leader, stopped, timed_out, too_many_requests};
+    let is_temporary = is_one_of(&status, &[not_leader, too_many_requests, timed_out, stopped])
+        || !metadata.requires_leader && is_one_of(&status, &[no_leader]);
+    if is_temporary { errors::retry(&status) } else { status }
 }
 
 struct Headers<'a> {

@@ -16,20 +16,24 @@
 //! | module | contents |
 //! |---|---|
 //! | `rpc/` | routes, calls and replies, independent of the transport |
-//! | `etcd/` | the handlers of etcd's services, and etcd's errors |
+//! | `etcd/` | the handlers of etcd's services |
+//! | `errors.rs`, `version.rs` | etcd's errors, and the versions that a server reports |
 //! | `router.rs`, `browser.rs` | from an HTTP request to one of the modules below |
 //! | `grpc.rs`, `gateway/` | messages as gRPC frames, and as JSON |
 //! | `rest/`, `json.rs` | the REST API, and the JSON objects that it shares with `kvctl` |
 //! | `probes.rs`, `metrics/` | `/livez`, `/readyz` and `/metrics` |
 //! | `trace/` | the spans of gRPC calls, and their export |
 //! | `ui.rs` | the web UI's files, embedded from `ui/` |
+//! | `body.rs`, `sender.rs` | the bodies of requests and responses; how HTTP/2 sends one |
 //! | `transport/` | HTTP/1.1, HTTP/2 and WebSocket connections |
 //! | `pb.rs` | the messages, generated from `proto/` |
 //!
 //! The server completes the TLS handshake before it passes a connection on.
 
 pub mod activity;
+mod body;
 mod browser;
+mod errors;
 mod etcd;
 pub mod fuzzing;
 mod gateway;
@@ -41,24 +45,28 @@ mod probes;
 mod rest;
 mod router;
 mod rpc;
+mod sender;
 mod trace;
 mod transport;
 mod ui;
+mod version;
 
 use std::rc::Rc;
 use std::sync::Arc;
 
 use kvstore::config::{HttpAddress, HttpConfig, ServerConfig};
 use kvstore::frontend::{Handle, HttpConnection, HttpFrontEnd};
+use tokio::task::spawn_local;
 
 use self::browser::BrowserRules;
 pub use self::browser::check_loopback_request;
-pub use self::etcd::{VERSION as ETCD_VERSION, replay};
+pub use self::etcd::replay;
 pub use self::rest::RestRoute;
 use self::router::Router;
 pub use self::rpc::CallDescription;
 use self::rpc::{Shared, Worker};
 pub use self::ui::ui_file;
+pub use self::version::VERSION as ETCD_VERSION;
 
 /// Lists every call of etcd's API that a server serves, in no particular order.
 #[must_use]
@@ -113,13 +121,12 @@ impl HttpFrontEnd for FrontEnd {
         let routes = Rc::new(etcd::routes());
         self.shared.counts.register(routes.counts());
         let (takeover, stream_tasks) = (self.takeover.clone(), Rc::default());
-        let router = Router { worker, routes, browser, takeover, stream_tasks, needs_auth: false };
+        let router = Router { worker, routes, browser, takeover, needs_auth: false };
         Box::new(move |connection| {
             let handle = router.worker.handle.for_client(connection.address);
             let worker = Rc::new(Worker { handle, ..Worker::clone(&router.worker) });
-            let needs_auth = connection.needs_auth;
-            let router = Rc::new(Router { worker, needs_auth, ..router.clone() });
-            tokio::task::spawn_local(transport::serve(router, connection));
+            let router = Router { worker, needs_auth: connection.needs_auth, ..router.clone() };
+            spawn_local(transport::serve(router, Rc::clone(&stream_tasks), connection));
         })
     }
 }

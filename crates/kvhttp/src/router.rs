@@ -3,19 +3,19 @@
 use std::rc::Rc;
 
 use bytes::Bytes;
-use http::header::{ALLOW, AUTHORIZATION, CONTENT_TYPE, LOCATION, X_CONTENT_TYPE_OPTIONS};
+use http::header::{ALLOW, AUTHORIZATION, CONTENT_TYPE, LOCATION};
 use http::request::Parts;
 use http::{HeaderName, HeaderValue, Method, Request, Response, StatusCode, Uri};
 use kvstore::frontend::LOCAL_CLIENTS_ONLY;
 use kvstore::server::TAKEOVER_PATH;
 use percent_encoding::percent_decode_str;
 
+use crate::body::{RequestBody, ResponseBody, text};
 use crate::browser::{self, BrowserRules, Channel, may_be_from_page};
 use crate::etcd::{health, peer_port};
-use crate::metrics::{self, Api};
+use crate::metrics::{self, Api, Scrape};
 use crate::probes::Probe;
 use crate::rpc::{Call, Encoding, Routes, Worker};
-use crate::transport::{RequestBody, ResponseBody, StreamTasks};
 use crate::{gateway, rest, ui};
 
 const CLUSTER_ID: HeaderName = HeaderName::from_static("x-etcd-cluster-id");
@@ -28,7 +28,6 @@ pub(crate) struct Router {
     pub(crate) browser: Rc<BrowserRules>,
     /// The response at `TAKEOVER_PATH`.
     pub(crate) takeover: Bytes,
-    pub(crate) stream_tasks: Rc<StreamTasks>,
     /// Whether the client may reach data only while auth is enabled.
     pub(crate) needs_auth: bool,
 }
@@ -185,7 +184,7 @@ impl Router {
             }
             PublicPath::Health => health::report(&call, &counts.health, query).await,
             PublicPath::Probe(probe) => probe.run(call.handle(), &counts.health, query).await,
-            PublicPath::Metrics => match metrics::render(&call, counts).await {
+            PublicPath::Metrics => match self.scrape(&call).await.and_then(metrics::render) {
                 Some(metrics) => {
                     // A client that does not read it must not hold uncounted memory.
                     let Ok(memory) = self.worker.shared.responses.reserve(metrics.capacity())
@@ -201,6 +200,19 @@ impl Router {
             },
         };
         text(status, body)
+    }
+
+    /// Collects the metrics, or returns `None` if the event loop does not respond.
+    async fn scrape(&self, call: &Call) -> Option<Scrape> {
+        let server = metrics::of_server(call.handle()).await?;
+        // A scrape needs no login, so many of them must not delay heartbeats.
+        call.take_turn().await;
+        Some(Scrape {
+            server,
+            requests: self.worker.shared.counts.clone(),
+            watches: call.handle().watch_metrics(),
+            has_grpc_histograms: call.settings().grpc_histograms,
+        })
     }
 }
 
@@ -255,15 +267,6 @@ impl PublicPath {
 fn allow_only(methods: &'static str) -> Response<ResponseBody> {
     let mut response = text(StatusCode::METHOD_NOT_ALLOWED, "Method Not Allowed\n");
     response.headers_mut().insert(ALLOW, HeaderValue::from_static(methods));
-    response
-}
-
-pub(crate) fn text(status: StatusCode, text: impl Into<Bytes>) -> Response<ResponseBody> {
-    let mut response = Response::new(ResponseBody::Whole(text.into()));
-    *response.status_mut() = status;
-    let headers = response.headers_mut();
-    headers.insert(CONTENT_TYPE, HeaderValue::from_static("text/plain; charset=utf-8"));
-    headers.insert(X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
     response
 }
 

@@ -7,7 +7,7 @@ use kvstore::store::auth::{AuthChange, PasswordHash, Permission, PermissionKind,
 use kvstore::wire::auth::{AuthRequest, AuthResponse, PASSWORD_BYTES_MAX, Secret};
 use tonic::Status;
 
-use super::errors;
+use crate::errors;
 use crate::pb::authpb::{self, permission::Type};
 use crate::pb::etcdserverpb as pb;
 use crate::rpc::{Call, Routes};

@@ -12,7 +12,7 @@ use kvstore::wire::request::Consistency;
 use tokio::time::{Instant, sleep};
 use tonic::Status;
 
-use super::errors;
+use crate::errors;
 use crate::pb::etcdserverpb::{
     Member, MemberAddRequest, MemberAddResponse, MemberListRequest, MemberListResponse,
     MemberPromoteRequest, MemberPromoteResponse, MemberRemoveRequest, MemberRemoveResponse,

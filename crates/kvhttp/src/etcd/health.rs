@@ -9,13 +9,14 @@ use kvstore::wire::request::Consistency;
 use serde_json::json;
 use tonic::Status;
 
-use super::{CLUSTER_VERSION, VERSION, errors};
+use crate::errors;
 use crate::metrics::HealthCounts;
 use crate::pb::grpc::health::v1::health_check_response::ServingStatus;
 use crate::pb::grpc::health::v1::{
     HealthCheckRequest, HealthCheckResponse, HealthListRequest, HealthListResponse,
 };
 use crate::rpc::{Call, Routes};
+use crate::version::{CLUSTER_VERSION, VERSION};
 
 pub(crate) fn routes(routes: &mut Routes) {
     routes.unary("/grpc.health.v1.Health/Check", &[], check);

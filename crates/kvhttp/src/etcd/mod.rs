@@ -3,7 +3,6 @@
 mod auth;
 mod cluster;
 mod election;
-pub(crate) mod errors;
 pub(crate) mod health;
 mod kv;
 mod lease;
@@ -18,13 +17,6 @@ mod work;
 pub(crate) use self::kv::DeepTxn;
 pub(crate) use self::work::DropOffThread;
 use crate::rpc::Routes;
-
-/// The version of etcd that kvctl reports, and is tested against. Clients parse it to decide which
-/// features they use, so it has no suffix.
-pub const VERSION: &str = "3.7.4";
-
-/// The same without the patch number, as etcd reports its cluster and storage versions.
-pub(crate) const CLUSTER_VERSION: &str = "3.7.0";
 
 /// Returns the routes of all services.
 pub(crate) fn routes() -> Routes {

@@ -11,7 +11,7 @@ use tokio::task::spawn_blocking;
 use tokio::time::timeout;
 use tonic::Status;
 
-use super::errors;
+use crate::errors;
 use crate::rpc::Call;
 
 /// The work that any number of calls may do between two turns of the event loop.

@@ -7,8 +7,8 @@ use prost_reflect::MessageDescriptor;
 use tonic::{Code, Status};
 
 use super::transcode::to_protobuf;
+use crate::body::RequestBody;
 use crate::rpc::{Encoding, RequestSource, Reservation, Worker, message_too_large};
-use crate::transport::RequestBody;
 
 /// Larger JSON is converted on another thread.
 const INLINE_BYTES_MAX: usize = 256 << 10;

@@ -21,12 +21,12 @@ use tonic::{Code, Status};
 use self::messages::Messages;
 pub(crate) use self::transcode::to_protobuf;
 pub(crate) use self::upgrade::{Upgrade, handshake, is_upgrade};
+use crate::body::{MayPause, RequestBody, ResponseBody};
 use crate::metrics::CountedCall;
 use crate::rpc::{
     Chunks, Credentials, Encoded, Metadata, Output, Replies, ResponseAborted, Route, Routes,
     Worker, dispatch,
 };
-use crate::transport::{MayPause, RequestBody, ResponseBody};
 
 /// The headers that can contain a token, in the order of their precedence.
 const TOKEN_HEADERS: [&str; 3] =

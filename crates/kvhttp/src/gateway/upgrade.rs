@@ -14,7 +14,7 @@ use http::request::Parts;
 use http::{HeaderMap, HeaderName, HeaderValue, Method, Request, Response, StatusCode};
 use tungstenite::handshake::derive_accept_key;
 
-use crate::transport::ResponseBody;
+use crate::body::{ResponseBody, text};
 
 /// The extension of a response that accepts an upgrade. It has the head of the call to make.
 #[derive(Clone, Debug)]
@@ -29,8 +29,8 @@ pub(crate) fn handshake(head: Parts) -> Response<ResponseBody> {
     let accept = match accept_key(&head) {
         Ok(accept) => accept,
         Err(status) => {
-            let text = format!("{}\n", status.canonical_reason().unwrap_or_default());
-            let mut response = crate::router::text(status, text);
+            let reason = status.canonical_reason().unwrap_or_default();
+            let mut response = text(status, format!("{reason}\n"));
             response.headers_mut().insert(SEC_WEBSOCKET_VERSION, HeaderValue::from_static("13"));
             return response;
         }

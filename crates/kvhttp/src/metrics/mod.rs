@@ -23,19 +23,19 @@ use prometheus_client::registry::Registry;
 pub(crate) use self::calls::{Api, CallCounts, CountedCall, RequestCounts};
 use self::family::Families;
 pub(crate) use self::health::HealthCounts;
-use crate::rpc::Call;
 
 pub(crate) const CONTENT_TYPE: &str = prometheus_text::CONTENT_TYPE;
 
 /// The time that the event loop has to report its metrics.
 const TIMEOUT: Duration = Duration::from_secs(5);
 
+/// The measurements that one response reports.
 #[derive(Debug)]
-struct Scrape {
-    server: Box<ServerMetrics>,
-    requests: Arc<RequestCounts>,
-    watches: WatchMetrics,
-    has_grpc_histograms: bool,
+pub(crate) struct Scrape {
+    pub(crate) server: Box<ServerMetrics>,
+    pub(crate) requests: Arc<RequestCounts>,
+    pub(crate) watches: WatchMetrics,
+    pub(crate) has_grpc_histograms: bool,
 }
 
 /// Returns the metrics of the event loop, or `None` if it does not respond.
@@ -47,18 +47,10 @@ pub(crate) async fn of_server(handle: &Handle) -> Option<Box<ServerMetrics>> {
     Some(server)
 }
 
-/// Returns the body of `/metrics`, or `None` if the event loop does not respond.
-pub(crate) async fn render(call: &Call, requests: &Arc<RequestCounts>) -> Option<String> {
-    let server = of_server(call.handle()).await?;
-    // A scrape needs no login, so many of them must not delay heartbeats.
-    call.take_turn().await;
+/// Returns the body of `/metrics`.
+pub(crate) fn render(scrape: Scrape) -> Option<String> {
     let (mut registry, mut text) = (Registry::default(), String::new());
-    registry.register_collector(Box::new(Scrape {
-        server,
-        requests: Arc::clone(requests),
-        watches: call.handle().watch_metrics(),
-        has_grpc_histograms: call.settings().grpc_histograms,
-    }));
+    registry.register_collector(Box::new(scrape));
     prometheus_text::encode(&mut text, &registry).ok()?;
     Some(family::remove_marked_suffixes(&text))
 }

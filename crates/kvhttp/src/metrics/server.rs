@@ -12,7 +12,7 @@ use kvstore::value_files::ValueUsage;
 
 use super::family::Sample::{self, Counter, FloatGauge, Gauge, Histogram, Seconds, SignedGauge};
 use super::family::{Families, Labels};
-use crate::etcd::{CLUSTER_VERSION, VERSION};
+use crate::version::{CLUSTER_VERSION, VERSION};
 
 pub(super) fn encode(out: &mut Families<'_>, metrics: &ServerMetrics) -> fmt::Result {
     let labels = vec![

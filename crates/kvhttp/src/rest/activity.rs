@@ -6,7 +6,7 @@ use super::context::Context;
 use super::error::Error;
 use super::response::{self, JSON, Output};
 use crate::activity::{Span, summary};
-use crate::transport::ResponseBody;
+use crate::body::ResponseBody;
 
 pub(super) async fn activity(context: &Context) -> Result<Response<ResponseBody>, Error> {
     let Context { call, query, .. } = context;

@@ -19,7 +19,7 @@ use super::context::Context;
 use super::error::Error;
 use super::response::{self, JSON, Output};
 use super::status::{http_url, kind_name};
-use crate::transport::ResponseBody;
+use crate::body::ResponseBody;
 
 /// The first pause before the handler looks for the members' reports. Each further one is longer.
 const PAUSE_FIRST: Duration = Duration::from_millis(4);

@@ -10,7 +10,7 @@ use kvstore::store::{Refusal, Rejection};
 use serde_json::{Map, Value, json};
 
 use super::response;
-use crate::transport::ResponseBody;
+use crate::body::ResponseBody;
 
 /// How much of a client's text an error repeats.
 const QUOTED_BYTES_MAX: usize = 100;

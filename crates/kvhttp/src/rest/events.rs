@@ -14,7 +14,7 @@ use super::context::Context;
 use super::error::Error;
 use super::response::Output;
 use super::sse::{self, KEEP_ALIVE_INTERVAL, Source};
-use crate::transport::ResponseBody;
+use crate::body::ResponseBody;
 
 /// An idle stream checks its caller this often.
 const CHECK_INTERVAL: Duration = Duration::from_secs(2);

@@ -14,8 +14,8 @@ use super::error::Error;
 use super::headers::prefers_json;
 use super::preconditions::{self, Preconditions, Verdict, entity_tag};
 use super::response::{self, JSON, Output, borrowed, reserve_versions};
+use crate::body::ResponseBody;
 use crate::json;
-use crate::transport::ResponseBody;
 
 /// The revision of the store that was read. A watch from the next one misses no change.
 const REVISION: HeaderName = HeaderName::from_static("kvctl-revision");

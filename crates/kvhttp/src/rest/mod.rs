@@ -54,8 +54,8 @@ pub(crate) use self::properties::check_parsers;
 use self::routes::Endpoint;
 pub(crate) use self::routes::ROUTES;
 pub use self::routes::RestRoute;
+use crate::body::{RequestBody, ResponseBody};
 use crate::rpc::Worker;
-use crate::transport::{RequestBody, ResponseBody};
 
 pub(crate) fn serves(path: &str) -> bool {
     path == "/v1" || path.starts_with("/v1/")

@@ -20,9 +20,9 @@ use super::error::Error;
 use super::get::view_at;
 use super::response::{self, JSON, Output, borrowed, reserve_versions};
 use super::url::Query;
+use crate::body::ResponseBody;
 use crate::etcd::DropOffThread;
 use crate::json;
-use crate::transport::ResponseBody;
 
 /// The number of items in a page without `limit`.
 const LIMIT_DEFAULT: u64 = 1000;

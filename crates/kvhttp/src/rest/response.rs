@@ -10,8 +10,8 @@ use kvstore::store::{EntryRef, KeyVersion};
 use serde_json::{Map, Value};
 
 use super::error::Error;
+use crate::body::ResponseBody;
 use crate::rpc::{Pacer, Reservation, Worker};
-use crate::transport::ResponseBody;
 
 pub(super) const JSON: &str = "application/json";
 

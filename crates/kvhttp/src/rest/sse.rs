@@ -10,7 +10,7 @@ use http::{HeaderValue, Response};
 
 use super::context::Context;
 use super::error::Error;
-use crate::transport::ResponseBody;
+use crate::body::ResponseBody;
 
 /// An idle stream sends a comment this often, so that proxies keep it open and clients can detect a
 /// dead connection.

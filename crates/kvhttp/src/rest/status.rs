@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 use super::context::Context;
 use super::error::Error;
 use super::response;
-use crate::transport::ResponseBody;
+use crate::body::ResponseBody;
 
 pub(super) async fn status(context: &Context) -> Result<Response<ResponseBody>, Error> {
     let Context { call, .. } = context;

@@ -10,7 +10,7 @@ use super::error::Error;
 use super::headers::{self, Credentials};
 use super::response;
 use super::write::read_value;
-use crate::transport::{RequestBody, ResponseBody};
+use crate::body::{RequestBody, ResponseBody};
 
 /// Enough for the longest name and password with every character escaped.
 const LOGIN_BYTES_MAX: usize = 2 << 10;

@@ -8,8 +8,8 @@ use kvstore::store::usage::UsageQuery;
 use super::context::Context;
 use super::error::Error;
 use super::response::{self, JSON, Output};
+use crate::body::ResponseBody;
 use crate::json;
-use crate::transport::ResponseBody;
 
 /// A large store takes longer than other requests may. The web UI waits for 15 seconds.
 const TIMEOUT: Duration = Duration::from_secs(14);

@@ -9,8 +9,8 @@ use serde_json::{Map, Value, json};
 use super::context::Context;
 use super::error::Error;
 use super::response::{self, JSON, Output};
+use crate::body::ResponseBody;
 use crate::json::{json_bytes, json_key};
-use crate::transport::ResponseBody;
 
 pub(super) async fn user(context: &Context) -> Result<Response<ResponseBody>, Error> {
     let auth = context.call.checked_auth(Scope::AnyUser).await?;

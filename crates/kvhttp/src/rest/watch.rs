@@ -23,8 +23,8 @@ use super::error::Error;
 use super::headers;
 use super::response::{Output, borrowed, reserve_versions, size_of_versions};
 use super::sse::{self, KEEP_ALIVE_INTERVAL, Source};
+use crate::body::ResponseBody;
 use crate::json;
-use crate::transport::ResponseBody;
 
 const LAST_EVENT_ID: HeaderName = HeaderName::from_static("last-event-id");
 

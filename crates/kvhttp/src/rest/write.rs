@@ -22,9 +22,9 @@ use super::error::Error;
 use super::preconditions::{self, Preconditions, Verdict, entity_tag};
 use super::response;
 use super::url::{decimal, parse_text};
+use crate::body::{RequestBody, ResponseBody};
 use crate::json::json_key;
 use crate::rpc::Reservation;
-use crate::transport::{RequestBody, ResponseBody};
 
 /// What a write has done.
 enum Written {

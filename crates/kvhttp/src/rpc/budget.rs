@@ -7,7 +7,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use bytes::Bytes;
 use tonic::Status;
 
-use crate::etcd::errors;
+use crate::errors;
 
 /// Larger reservations cannot use the last quarter of a budget, so small requests, such as
 /// keep-alives, still succeed while large ones are refused.

@@ -21,7 +21,7 @@ use super::credentials::Credentials;
 use super::pacer::BYTES_PER_TURN;
 use super::reply::Encoding;
 use super::worker::Worker;
-use crate::etcd::errors;
+use crate::errors;
 use crate::pb::etcdserverpb::ResponseHeader;
 
 /// The time that a request has for queues and disks, in addition to two elections.

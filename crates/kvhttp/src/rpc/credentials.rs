@@ -7,7 +7,7 @@ use kvstore::service::Caller;
 use tonic::Status;
 
 use super::worker::Worker;
-use crate::etcd::errors;
+use crate::errors;
 
 /// Who makes a call.
 #[derive(Clone, Debug, Default)]

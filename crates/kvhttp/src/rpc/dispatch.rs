@@ -21,7 +21,7 @@ use super::reply::{Encoded, Encoding};
 use super::routes::{Checked, Handler, Replies, Requests, Route};
 use super::shape;
 use super::worker::Worker;
-use crate::etcd::errors;
+use crate::errors;
 
 /// The memory that a call is assumed to use in addition to its requests.
 const CALL_BYTES: usize = 4 << 10;

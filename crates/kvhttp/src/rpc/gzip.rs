@@ -14,7 +14,7 @@ use tokio::task::{JoinSet, yield_now};
 use tonic::Status;
 
 use super::budget::Reservation;
-use crate::etcd::errors;
+use crate::errors;
 
 /// How long a worker decompresses before its other work gets a turn.
 const TIME_PER_TURN: Duration = Duration::from_millis(1);

@@ -9,7 +9,7 @@ use prost::encoding::{DecodeContext, WireType, decode_key, decode_varint, skip_f
 use prost_reflect::{Kind, MessageDescriptor};
 use tonic::Status;
 
-use crate::etcd::errors;
+use crate::errors;
 
 /// The deepest nesting of messages. Each level of a transaction takes two.
 pub(crate) const DEPTH_MAX: usize = 2 * LARGE_DEPTH_MAX;

@@ -14,7 +14,7 @@ use tonic::Status;
 use super::budget::Budget;
 use super::gzip::Gzip;
 use super::pacer::Pacer;
-use crate::etcd::errors;
+use crate::errors;
 use crate::metrics::RequestCounts;
 use crate::trace::Tracer;
 

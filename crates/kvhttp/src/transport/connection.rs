@@ -11,7 +11,7 @@ use crate::browser::Channel;
 use crate::router::Router;
 
 pub(super) struct Connection {
-    pub(super) router: Rc<Router>,
+    pub(super) router: Router,
     pub(super) channel: Channel,
     /// The holder of the client certificate; anonymous without one.
     caller: Caller,
@@ -24,7 +24,7 @@ pub(super) struct InFlight(pub(super) Rc<Connection>);
 
 impl Connection {
     pub(super) fn new(
-        router: Rc<Router>,
+        router: Router,
         channel: Channel,
         caller: Caller,
         slot: ConnectionSlot,

@@ -17,11 +17,11 @@ use hyper_util::rt::TokioIo;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::time::timeout;
 
-use super::body::{MayPause, RequestBody, ResponseBody};
+use super::HEADER_BYTES_MAX;
 use super::connection::{Connection, InFlight};
 use super::socket::Socket;
 use super::websocket;
-use super::{HEADER_BYTES_MAX, SLOW_CLIENT_TIMEOUT};
+use crate::body::{MayPause, RequestBody, ResponseBody, SLOW_CLIENT_TIMEOUT};
 use crate::gateway::Upgrade;
 use crate::rpc::ResponseAborted;
 

@@ -17,13 +17,13 @@ use tokio::time::{sleep, timeout};
 
 use super::HEADER_BYTES_MAX;
 use super::authority::AuthorityFilter;
-use super::body::{MayPause, RequestBody, ResponseBody};
 use super::connection::{Connection, InFlight};
 use super::probe_delay::ProbeDelay;
-use super::sender::Responder;
 use super::socket::Socket;
+use crate::body::{MayPause, RequestBody, ResponseBody};
 use crate::grpc;
 use crate::rpc::{Budget, ResponseAborted};
+use crate::sender::Responder;
 
 /// How many streams a client may cancel before the server has read them, whatever its limit is.
 const CANCELED_STREAMS_MIN: u32 = 16_384;
@@ -45,9 +45,11 @@ const FRAME_OVERHEAD_BYTES_MAX: usize = 32 << 20;
 /// A stream that the client has opened.
 pub(super) type NewStream = (InFlight, Request<RecvStream>, SendResponse<Bytes>);
 
+/// Serves a connection. `start` runs [`serve_stream`] for a stream, in another task.
 pub(super) async fn serve<T: AsyncRead + AsyncWrite + Unpin>(
     connection: &Rc<Connection>,
     socket: Socket<T>,
+    start: impl Fn(NewStream),
 ) {
     // Each stream has a timeout of its own.
     socket.allow_pauses(connection.router.worker.shared.responses.empty());
@@ -76,8 +78,7 @@ pub(super) async fn serve<T: AsyncRead + AsyncWrite + Unpin>(
                 stream = protocol.accept() => {
                     let Some(Ok((mut request, respond))) = stream else { return };
                     connection.identify(&mut request);
-                    let stream = (connection.begin_request(), request, respond);
-                    connection.router.stream_tasks.serve(stream);
+                    start((connection.begin_request(), request, respond));
                 }
             }
         }

@@ -1,42 +1,33 @@
 //! HTTP connections. The first bytes of a connection tell HTTP/2 from HTTP/1.1.
 
 mod authority;
-mod body;
 mod connection;
 mod frame;
 mod http1;
 mod http2;
 mod probe_delay;
-mod sender;
 mod socket;
 mod stream_tasks;
 mod websocket;
 
 use std::rc::Rc;
-use std::time::Duration;
 
 use kvstore::frontend::HttpConnection;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite};
 
 pub(crate) use self::authority::AuthorityFilter;
-pub(crate) use self::body::{MayPause, RequestBody, ResponseBody};
 use self::connection::Connection;
-pub(crate) use self::sender::{Responder, Sender};
 use self::socket::Socket;
 pub(crate) use self::stream_tasks::StreamTasks;
 pub(crate) use self::websocket::{Reader as WebSocketReader, Received};
 use crate::browser::Channel;
 use crate::router::Router;
 
-/// A client that takes this long to send one message, or to read any part of a response, loses the
-/// call or the connection.
-const SLOW_CLIENT_TIMEOUT: Duration = Duration::from_secs(30);
-
 /// The most bytes in the headers of a request.
 const HEADER_BYTES_MAX: u32 = 64 << 10;
 
 /// Serves a connection until it closes.
-pub(crate) async fn serve(router: Rc<Router>, accepted: HttpConnection) {
+pub(crate) async fn serve(router: Router, tasks: Rc<StreamTasks>, accepted: HttpConnection) {
     let HttpConnection {
         stream, caller, is_loopback, is_metrics_only, peer_port_input, slot, ..
     } = accepted;
@@ -49,7 +40,7 @@ pub(crate) async fn serve(router: Rc<Router>, accepted: HttpConnection) {
     let connection = Rc::new(Connection::new(router, channel, caller, slot));
     let Ok(stream) = stream.attach() else { return };
     match peer_port_input {
-        None => serve_stream(&connection, stream).await,
+        None => serve_stream(&connection, &tasks, stream).await,
         Some(input) => {
             Box::pin(http1::serve_peer_port(&connection, Socket::new(stream, &input))).await;
         }
@@ -58,6 +49,7 @@ pub(crate) async fn serve(router: Rc<Router>, accepted: HttpConnection) {
 
 async fn serve_stream(
     connection: &Rc<Connection>,
+    tasks: &Rc<StreamTasks>,
     mut stream: impl AsyncRead + AsyncWrite + Unpin + 'static,
 ) {
     // A connection has no buffers until it has sent something.
@@ -72,7 +64,7 @@ async fn serve_stream(
         match &first {
             // The streams of HTTP/2 would draw on the memory that real clients need.
             b"PRI " if connection.channel == Channel::MetricsOnly => {}
-            b"PRI " => Box::pin(http2::serve(connection, socket)).await,
+            b"PRI " => Box::pin(http2::serve(connection, socket, |it| tasks.serve(it))).await,
             _ => Box::pin(http1::serve(connection, socket)).await,
         }
     }

@@ -11,7 +11,7 @@ use bytes::{Buf, Bytes};
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt, ReadBuf};
 use tokio::time::{Instant, Sleep, sleep};
 
-use super::SLOW_CLIENT_TIMEOUT;
+use crate::body::SLOW_CLIENT_TIMEOUT;
 use crate::rpc::Reservation;
 
 /// The most bytes that are collected for one write.

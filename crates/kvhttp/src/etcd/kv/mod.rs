@@ -25,8 +25,8 @@ pub(crate) use self::deep_txn::DeepTxn;
 use self::encode::KvReply;
 pub(super) use self::encode::{protobuf_entry_bytes, write_entry};
 use self::output::{Entries, Output};
-use super::errors;
 use super::work::evaluate;
+use crate::errors;
 use crate::pb::etcdserverpb::request_op::Request as Op;
 use crate::pb::etcdserverpb::{
     CompactionRequest, CompactionResponse, DeleteRangeRequest, PutRequest, RangeRequest, RequestOp,

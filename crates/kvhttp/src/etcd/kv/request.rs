@@ -11,7 +11,7 @@ use kvstore::store::txn::Relation;
 use kvstore::store::{Keys, LeaseId, Order, Selector, SortKey};
 use tonic::Status;
 
-use crate::etcd::errors;
+use crate::errors;
 use crate::pb::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
 use crate::pb::etcdserverpb::range_request::{SortOrder, SortTarget};
 use crate::pb::etcdserverpb::request_op::Request as Op;

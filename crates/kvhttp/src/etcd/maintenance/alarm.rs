@@ -6,8 +6,8 @@ use kvstore::store::{ALARMS_MAX, Alarm, AlarmKind, Extension, WriteError, WriteO
 use kvstore::wire::request::Consistency;
 use tonic::Status;
 
+use crate::errors;
 use crate::etcd::cluster::report;
-use crate::etcd::errors;
 use crate::pb::etcdserverpb::alarm_request::AlarmAction;
 use crate::pb::etcdserverpb::{AlarmMember, AlarmRequest, AlarmResponse, AlarmType};
 use crate::rpc::Call;

@@ -12,7 +12,7 @@ use tokio::task::spawn_blocking;
 use tonic::Status;
 
 use super::signed;
-use crate::etcd::errors;
+use crate::errors;
 use crate::pb::etcdserverpb::{HashKvRequest, HashKvResponse, HashRequest, HashResponse};
 use crate::rpc::Call;
 

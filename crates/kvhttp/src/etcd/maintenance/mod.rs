@@ -9,12 +9,13 @@ use kvstore::wire::request::Consistency;
 use tonic::Status;
 
 use super::cluster::report;
-use super::{CLUSTER_VERSION, VERSION, errors};
+use crate::errors;
 use crate::pb::etcdserverpb::{
     DefragmentRequest, DefragmentResponse, DowngradeInfo, DowngradeRequest, DowngradeResponse,
     MoveLeaderRequest, MoveLeaderResponse, StatusRequest, StatusResponse,
 };
 use crate::rpc::{Call, Routes};
+use crate::version::{CLUSTER_VERSION, VERSION};
 
 pub(crate) fn routes(routes: &mut Routes) {
     routes.unary("/etcdserverpb.Maintenance/Status", &["/v3/maintenance/status"], status);

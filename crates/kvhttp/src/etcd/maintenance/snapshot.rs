@@ -5,10 +5,11 @@ use kvstore::frontend::Backup;
 use kvstore::wire::request::Consistency;
 use tonic::Status;
 
+use crate::errors;
 use crate::etcd::cluster::report;
-use crate::etcd::{CLUSTER_VERSION, errors};
 use crate::pb::etcdserverpb::{SnapshotRequest, SnapshotResponse};
 use crate::rpc::Call;
+use crate::version::CLUSTER_VERSION;
 
 /// With a leader, the backup has every acknowledged write. Without one, it has this server's state,
 /// as in etcd: operators rely on that to rescue a cluster that has lost its quorum.

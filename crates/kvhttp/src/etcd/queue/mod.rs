@@ -19,7 +19,8 @@ use tonic::{Code, Status};
 
 pub(super) use self::place::Place;
 pub(super) use self::wait::{KeyWatch, read_patiently};
-use super::{errors, kv, lease, work};
+use super::{kv, lease, work};
+use crate::errors;
 use crate::pb::etcdserverpb::{LeaseGrantRequest, ResponseHeader};
 use crate::rpc::Call;
 

@@ -14,7 +14,7 @@ use tonic::Status;
 
 use super::wait::{KeyWatch, read_patiently};
 use super::{Written, delete, if_created_at, last_before, prefix, put, write_and_read};
-use crate::etcd::errors;
+use crate::errors;
 use crate::pb::etcdserverpb::ResponseHeader;
 use crate::rpc::Call;
 

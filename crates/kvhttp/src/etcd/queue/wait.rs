@@ -14,7 +14,7 @@ use kvstore::wire::request::Consistency;
 use tokio::time::sleep;
 use tonic::Status;
 
-use crate::etcd::errors;
+use crate::errors;
 use crate::rpc::Call;
 
 /// The pause before a request is retried.

@@ -18,7 +18,7 @@ use tokio::time::{Instant, Interval, MissedTickBehavior, interval_at};
 use tonic::Status;
 
 use self::response::Writer;
-use super::errors;
+use crate::errors;
 use crate::pb::etcdserverpb::WatchRequest;
 use crate::rpc::{Call, Encoded, Reply, Requests, Routes};
 

@@ -9,7 +9,7 @@ use kvstore::store::Revision;
 use prost::Message;
 use tonic::Status;
 
-use crate::etcd::errors;
+use crate::errors;
 use crate::pb::etcdserverpb::WatchResponse;
 use crate::rpc::{Call, Encoded, Encoding, to_json};
 

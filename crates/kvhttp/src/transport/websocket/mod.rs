@@ -14,8 +14,8 @@ use tungstenite::protocol::frame::coding::{Control, OpCode};
 
 pub(crate) use self::reader::{Reader, Received};
 use self::writer::Writer;
-use super::body::{MayPause, RequestBody};
 use super::socket::Socket;
+use crate::body::{MayPause, RequestBody};
 use crate::gateway::{self, Upgrade};
 use crate::router::Router;
 

@@ -9,8 +9,8 @@ use tokio::sync::Mutex;
 use tungstenite::protocol::frame::FrameHeader;
 use tungstenite::protocol::frame::coding::{Data, OpCode};
 
+use crate::body::ResponseBody;
 use crate::rpc::Budget;
-use crate::transport::ResponseBody;
 
 /// etcd sends each message as one frame, and simple clients rely on that. A frame starts with its
 /// length and must be collected first, so a message is fragmented beyond this size.

@@ -18,7 +18,7 @@ use tonic::Status;
 pub(in crate::etcd) use self::protobuf::entry_bytes as protobuf_entry_bytes;
 pub(super) use self::protobuf::response_bytes as protobuf_response_bytes;
 use super::output::{Entries, Output};
-use crate::etcd::errors;
+use crate::errors;
 use crate::etcd::work::Held;
 use crate::rpc::{Call, Encoded, Encoding, Reply, ResponseAborted};
 

@@ -13,7 +13,7 @@ use h2::{Reason, SendStream};
 use http::{HeaderMap, Response};
 use tokio::time::timeout;
 
-use super::SLOW_CLIENT_TIMEOUT;
+use crate::body::SLOW_CLIENT_TIMEOUT;
 use crate::rpc::ResponseAborted;
 
 /// A stream whose response has not begun.
@@ -51,7 +51,7 @@ impl From<h2::Error> for ResponseAborted {
 }
 
 impl Responder {
-    pub(super) fn new(respond: SendResponse<Bytes>) -> Responder {
+    pub(crate) fn new(respond: SendResponse<Bytes>) -> Responder {
         Responder { stream: respond, has_responded: false }
     }
 
@@ -112,7 +112,7 @@ impl Sender {
         Ok(())
     }
 
-    pub(super) fn end(mut self) -> Result<(), ResponseAborted> {
+    pub(crate) fn end(mut self) -> Result<(), ResponseAborted> {
         self.has_ended = true;
         Ok(self.stream.send_data(Bytes::new(), true)?)
     }

@@ -7,8 +7,6 @@ use kvstore::store::txn::COMPARED_KEYS_MAX;
 use kvstore::store::{Refusal, Rejection};
 use tonic::{Code, Status};
 
-use crate::rpc::Metadata;
-
 macro_rules! errors {
     ($($name:ident: $code:ident, $text:literal;)*) => {$(
         #[cold]
@@ -144,16 +142,7 @@ pub(crate) fn resumable(status: Status) -> Status {
     if is_temporary { retry(&status) } else { status }
 }
 
-/// The same for a login. The Go client logs in before it opens a stream, and ends its watches if
-/// that fails with any of etcd's texts.
-#[cold]
-pub(crate) fn resumable_login(status: Status, metadata: Metadata) -> Status {
-    let is_temporary = is_one_of(&status, &[not_leader, too_many_requests, timed_out, stopped])
-        || !metadata.requires_leader && is_one_of(&status, &[no_leader]);
-    if is_temporary { retry(&status) } else { status }
-}
-
-fn retry(cause: &Status) -> Status {
+pub(crate) fn retry(cause: &Status) -> Status {
     Status::unavailable(format!("{}; retry", cause.message().trim_start_matches("etcdserver: ")))
 }
 

@@ -5,18 +5,24 @@ use std::future::poll_fn;
 use std::pin::Pin;
 use std::rc::{Rc, Weak};
 use std::task::{Context, Poll, Waker, ready};
+use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use futures_util::stream::LocalBoxStream;
 use h2::RecvStream;
+use http::header::{CONTENT_TYPE, X_CONTENT_TYPE_OPTIONS};
+use http::{HeaderValue, Response, StatusCode};
 use http_body::Body;
 use hyper::body::Incoming;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, timeout_at};
 use tonic::Status;
 
-use super::SLOW_CLIENT_TIMEOUT;
 use crate::rpc::{Pacer, Reservation, ResponseAborted, Worker};
+
+/// A client that takes this long to send one message, or to read any part of a response, loses the
+/// call or the connection.
+pub(crate) const SLOW_CLIENT_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The most bytes that are read and dropped so that a client can read its error.
 const DISCARDED_BYTES_MAX: usize = 64 << 20;
@@ -25,6 +31,16 @@ const DISCARDED_BYTES_MAX: usize = 64 << 20;
 pub(crate) enum ResponseBody {
     Whole(Bytes),
     Stream(LocalBoxStream<'static, Result<Bytes, ResponseAborted>>),
+}
+
+/// Returns a response in plain text.
+pub(crate) fn text(status: StatusCode, text: impl Into<Bytes>) -> Response<ResponseBody> {
+    let mut response = Response::new(ResponseBody::Whole(text.into()));
+    *response.status_mut() = status;
+    let headers = response.headers_mut();
+    headers.insert(CONTENT_TYPE, HeaderValue::from_static("text/plain; charset=utf-8"));
+    headers.insert(X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
+    response
 }
 
 /// The extension of a response whose client may stop reading for any time, unless the memory for
@@ -59,18 +75,18 @@ struct Inbound {
 
 /// Moves the data that a handler does not read out of the HTTP/2 library, whose buffers are limited
 /// for each connection only, and counts it towards the server's budget.
-pub(super) struct Backlog(Weak<RefCell<Inbound>>);
+pub(crate) struct Backlog(Weak<RefCell<Inbound>>);
 
 impl RequestBody {
     fn new(worker: &Worker, source: Source) -> RequestBody {
         RequestBody { source, pacer: Rc::clone(&worker.pacer), deadline: None, discarded: 0 }
     }
 
-    pub(super) fn http1(worker: &Worker, body: Incoming) -> RequestBody {
+    pub(crate) fn http1(worker: &Worker, body: Incoming) -> RequestBody {
         RequestBody::new(worker, Source::Http1(body))
     }
 
-    pub(super) fn http2(worker: &Worker, stream: RecvStream) -> (RequestBody, Backlog) {
+    pub(crate) fn http2(worker: &Worker, stream: RecvStream) -> (RequestBody, Backlog) {
         let (backlog, reservation) = (BytesMut::new(), worker.shared.requests.empty());
         let inbound = Inbound { stream, backlog, reservation, end: None, reader: None };
         let inbound = Rc::new(RefCell::new(inbound));
@@ -78,7 +94,7 @@ impl RequestBody {
         (RequestBody::new(worker, Source::Http2(inbound)), backlog)
     }
 
-    pub(super) fn websocket(worker: &Worker, chunks: mpsc::Receiver<Bytes>) -> RequestBody {
+    pub(crate) fn websocket(worker: &Worker, chunks: mpsc::Receiver<Bytes>) -> RequestBody {
         RequestBody::new(worker, Source::WebSocket(chunks))
     }
 
@@ -171,7 +187,7 @@ impl Inbound {
 
 impl Backlog {
     /// Takes what has arrived. Fails if the budget is exhausted.
-    pub(super) fn collect(&self, context: &mut Context<'_>) -> Result<(), Status> {
+    pub(crate) fn collect(&self, context: &mut Context<'_>) -> Result<(), Status> {
         let Some(inbound) = self.0.upgrade() else { return Ok(()) };
         let inbound = &mut *inbound.borrow_mut();
         while inbound.end.is_none()
