@@ -2,7 +2,7 @@
 //! other clients go on meanwhile, so refusals fall between their attempts.
 
 use bytes::Bytes;
-use kvstore::service::{Operation, Proposal, ResponseBody, Routing, ServiceError};
+use kvstore::service::{ErrorCause, Operation, Proposal, ResponseBody, Routing, ServiceError};
 use kvstore::store::command::{self, Command, CommandLimits};
 use kvstore::store::{Alarm, AlarmKind, Condition, Extension};
 use wal::sim_disk::Random;
@@ -105,7 +105,7 @@ impl World {
         };
         let (is_right, is_refused) = match result {
             Ok(ResponseBody::Written(index, _)) => (!(applied..index.0).all(is_forbidden), false),
-            Err(error) if error.message.contains("alarm") => {
+            Err(error) if error.cause == Some(ErrorCause::Alarm) => {
                 ((applied..=self.alarms_of(server).0).any(is_forbidden), true)
             }
             _ => return Ok(()),

@@ -2,8 +2,10 @@
 
 use std::io;
 
+use kvstore::store::LoadError;
 use raft::replica::Fatal;
-use raft::storage::DataDirError;
+use raft::storage::{DataDirError, LogError};
+use wal::WalError;
 
 /// Why a start came to nothing.
 #[derive(Debug)]
@@ -57,7 +59,11 @@ impl From<Fatal> for End {
     fn from(fatal: Fatal) -> End {
         let cause = match &fatal {
             Fatal::Log(error) if error.is_damage() => Cause::Damage,
-            Fatal::Log(error) if error.to_string().contains("a stored value") => Cause::Damage,
+            Fatal::Log(LogError::Write(WalError::Job(failure)))
+                if failure.source.get_ref().is_some_and(|it| it.is::<LoadError>()) =>
+            {
+                Cause::Damage
+            }
             Fatal::Log(_) => Cause::Disk,
             Fatal::Undecodable(_) => Cause::Nonsense,
         };

@@ -6,7 +6,9 @@ use std::cell::Cell;
 use std::rc::Rc;
 
 use bytes::Bytes;
-use kvstore::service::{Effect, Operation, Proposal, ResponseBody, Routing, ServiceError};
+use kvstore::service::{
+    Effect, ErrorCause, Operation, Proposal, ResponseBody, Routing, ServiceError,
+};
 use kvstore::store::command::{self, Body, Command, CommandLimits, Decoded};
 use kvstore::store::txn::{Transaction, TxnOperation};
 use kvstore::store::{
@@ -157,7 +159,7 @@ impl World {
             Ok(ResponseBody::Txn(index, txn)) => Told::Applied(*index, Applied::Txn(txn.outcome)),
             Ok(other) => unreachable!("{other:?} is not the result of a write"),
             Err(error) if error.effect != Effect::Unknown => Told::NotApplied,
-            Err(error) if error.message.contains("results are lost") => Told::ResultsLost,
+            Err(error) if error.cause == Some(ErrorCause::ResultsLost) => Told::ResultsLost,
             Err(_) => Told::Unknown,
         };
         let now = self.now();

@@ -10,9 +10,9 @@ use kvstore::leader::maintenance::Maintenance;
 use kvstore::leader::quota::Quota;
 use kvstore::peer_identity::KnownPeers;
 use kvstore::service::{
-    AdmissionLimits, ErrorKind, ForwardMessage, Host, Inspection, Machine, Operation, Report,
-    Request, Requester, Response, Routing, SendError, Service, ServiceError, ServiceOptions,
-    ValueCheck, completed_number,
+    AdmissionLimits, ErrorCause, ErrorKind, ForwardMessage, Host, Inspection, Machine, Operation,
+    Report, Request, Requester, Response, Routing, SendError, Service, ServiceError,
+    ServiceOptions, ValueCheck, completed_number,
 };
 use kvstore::store::command::CommandLimits;
 use kvstore::store::compression::Compression;
@@ -29,12 +29,14 @@ use super::alarms::AlarmRequest;
 use super::client::Sent;
 use super::holders::HolderRequest;
 use super::network::{Network, Purpose, Said};
-use super::quota::is_quota_refusal;
 use super::recording_store::RecordingStore;
 use super::server::{Asked, Process, address, number_of};
 use super::stored_values::ValueReads;
 use super::users::UserRequest;
 use super::world::World;
+
+/// The message that a simulated host supplies for a write that its disk has no room for.
+pub(super) const DISK_FULL: &str = "no space";
 
 /// How native clients are routed.
 pub(super) const REDIRECT: Routing = Routing::Redirect { returns_during: None };
@@ -175,7 +177,7 @@ impl Host for SimHost<'_> {
     }
 
     fn no_space_message(&self) -> String {
-        "no space".to_owned()
+        DISK_FULL.to_owned()
     }
 
     fn inspect(&mut self, _: Inspection) -> Result<Report, ServiceError> {
@@ -219,6 +221,7 @@ impl World {
         if driver.replica().node().configuration_index() != configuration_index {
             self.note_configuration(server);
         }
+        let is_quota_refusal = |error: &ServiceError| error.cause == Some(ErrorCause::Quota);
         let refuses_peer = sent.iter().any(|said| {
             matches!(said, Said::Forward(_, ForwardMessage::Failed(_, it)) if is_quota_refusal(it))
         });

@@ -11,7 +11,7 @@ use crate::check::quota::{key_bytes, refused_delete};
 
 use super::agenda::{MILLISECOND, SECOND};
 use super::happening::Happening;
-use super::host::Waiter;
+use super::host::{DISK_FULL, Waiter};
 use super::plan::{NEVER, Plan};
 use super::rng::{RandomExt, Single};
 use super::world::World;
@@ -34,11 +34,6 @@ pub(super) fn plan_quota(plan: &mut Plan, rng: &mut Random) {
         plan.store.quota_bytes = QUOTA_BYTES;
         plan.store.clients_compact = rng.permille(500);
     }
-}
-
-/// Whether the quota, and not the disk, has refused a write.
-pub(super) fn is_quota_refusal(error: &ServiceError) -> bool {
-    error.kind == ErrorKind::NoSpace && error.message.contains("quota")
 }
 
 impl World {
@@ -91,7 +86,10 @@ impl World {
         is_delete: bool,
         error: Option<&ServiceError>,
     ) -> Result<(), Broken> {
-        match is_delete && error.is_some_and(is_quota_refusal) {
+        // A forwarded error has no cause. Only a full disk may refuse a delete for lack of space.
+        let is_refusal =
+            |it: &ServiceError| it.kind == ErrorKind::NoSpace && it.message != DISK_FULL;
+        match is_delete && error.is_some_and(is_refusal) {
             true => self.checks.switches.judge(Err(refused_delete())),
             false => Ok(()),
         }

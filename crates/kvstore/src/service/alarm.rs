@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use raft::node::{Member, RoleName};
 
-use super::error::{ErrorKind, ServiceError};
+use super::error::{ErrorCause, ErrorKind, ServiceError};
 use super::forward::message::ForwardMessage;
 use super::host::{Host, current_leader};
 use super::proposal::Proposal;
@@ -105,7 +105,8 @@ fn admit_despite(alarm: Alarm, store: &Store, proposal: &Proposal) -> Result<(),
         true => Err(ServiceError::not_applied(
             kind,
             format!("the {alarm} is active\nclear it with `etcdctl alarm disarm`"),
-        )),
+        )
+        .with_cause(ErrorCause::Alarm)),
         false => Ok(()),
     }
 }

@@ -34,6 +34,20 @@ pub struct ErrorDetails {
     /// The outage during which the request waited for a leader in vain.
     #[serde(skip)]
     pub outage: Option<Outage>,
+    /// Distinguishes errors of one kind. Only the server that created the error knows it.
+    #[serde(skip)]
+    pub cause: Option<ErrorCause>,
+}
+
+/// The causes that share an [`ErrorKind`] with others.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ErrorCause {
+    /// The write would exceed the storage quota.
+    Quota,
+    /// An active alarm forbids the write.
+    Alarm,
+    /// The transaction was applied, but a compaction has removed its results.
+    ResultsLost,
 }
 
 /// The kinds of errors. Their order is part of the forwarding protocol: add new ones at the end.
@@ -145,8 +159,14 @@ impl ServiceError {
     }
 
     fn new(kind: ErrorKind, effect: Effect, message: String) -> ServiceError {
-        let (server, leader, outage) = (None, None, None);
-        ServiceError(Box::new(ErrorDetails { kind, effect, message, server, leader, outage }))
+        let (server, leader, outage, cause) = (None, None, None, None);
+        let details = ErrorDetails { kind, effect, message, server, leader, outage, cause };
+        ServiceError(Box::new(details))
+    }
+
+    pub(super) fn with_cause(mut self, cause: ErrorCause) -> ServiceError {
+        self.0.cause = Some(cause);
+        self
     }
 
     pub(crate) fn with_effect(mut self, effect: Effect) -> ServiceError {

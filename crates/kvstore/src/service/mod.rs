@@ -74,7 +74,7 @@ pub use crate::machine::background::BackgroundCommand;
 pub use crate::machine::observed::Machine;
 pub use crate::store::auth::Caller;
 pub use admission::state::AdmissionLimits;
-pub use error::{Effect, ErrorKind, MemberError, Outage, ServiceError};
+pub use error::{Effect, ErrorCause, ErrorKind, MemberError, Outage, ServiceError};
 pub use forward::message::{Attempt, ForwardMessage, ForwardedOperation};
 pub use host::{Host, SendError};
 pub use proposal::Proposal;

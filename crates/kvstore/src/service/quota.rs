@@ -7,7 +7,7 @@
 //! A put that keeps its value is small in the log and large in the history. Such writes are limited
 //! in the same way even without a quota, so that compaction can keep up with them.
 
-use super::error::{ErrorKind, ServiceError};
+use super::error::{ErrorCause, ErrorKind, ServiceError};
 use super::host::Host;
 use super::refusal;
 use super::stage::{Hold, Stage};
@@ -73,5 +73,5 @@ fn exceeded(Quota(quota): Quota, key_bytes: u64, write_bytes: u64) -> ServiceErr
              raise `[limits] quota`"
         ),
     };
-    ServiceError::not_applied(ErrorKind::NoSpace, message)
+    ServiceError::not_applied(ErrorKind::NoSpace, message).with_cause(ErrorCause::Quota)
 }

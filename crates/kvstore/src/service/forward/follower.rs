@@ -8,7 +8,7 @@ use raft::node::{Index, Member};
 use super::attempts::Attempts;
 use super::leader::check_member;
 use super::message::{Attempt, ForwardMessage, ForwardedOperation};
-use crate::service::error::{Effect, ErrorKind, ServiceError};
+use crate::service::error::{Effect, ErrorCause, ErrorKind, ServiceError};
 use crate::service::host::{Host, current_leader};
 use crate::service::request::{Operation, Request, Requester};
 use crate::service::response::ResponseBody;
@@ -279,7 +279,8 @@ fn with_results(body: ResponseBody) -> Result<ResponseBody, ServiceError> {
         && let Err(rejection) = txn.view.check_txn_results(txn.outcome)
     {
         let message = format!("the transaction was applied, but its results are lost: {rejection}");
-        return Err(ServiceError::unknown(ErrorKind::Timeout, message));
+        let error = ServiceError::unknown(ErrorKind::Timeout, message);
+        return Err(error.with_cause(ErrorCause::ResultsLost));
     }
     Ok(body)
 }
