@@ -72,9 +72,11 @@ fn check(file: Option<&Path>, id: Option<&str>) -> Result<Checked, Failure> {
 
 fn invalid(error: &ConfigError) -> Failure {
     match error {
-        ConfigError::Invalid { place, .. } => Failure::from_text(Exit::Usage, &error.to_string())
-            .field("file", place.path.to_string_lossy())
-            .field("line", place.line),
+        ConfigError::Invalid { place, .. } | ConfigError::TlsFile { place, .. } => {
+            Failure::from_text(Exit::Usage, &error.to_string())
+                .field("file", place.path.to_string_lossy())
+                .field("line", place.line)
+        }
         ConfigError::Unreadable { path, source } => {
             Failure::usage(format!("cannot read {}: {source}", path.display()))
                 .hint("give the path of the configuration file as an argument")

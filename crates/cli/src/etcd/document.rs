@@ -43,37 +43,18 @@ impl Document {
         }
     }
 
-    /// The flags that an error of the server is about: those whose value it contains, or else those
-    /// whose key it quotes.
-    pub(super) fn flags_in(&self, error: &str) -> Vec<&'static str> {
-        let has_value = |value: &Value| {
-            let items = value.as_array().map_or(std::slice::from_ref(value), Vec::as_slice);
-            let texts = items.iter().filter_map(Value::as_str);
-            texts.filter_map(|text| text.rsplit("://").next()).any(|text| has_word(error, text))
-        };
-        let flags = |matches: &dyn Fn(&str, &Value) -> bool| {
-            let found = self.origins.iter().filter(|(key, value, _)| matches(key, value));
-            let mut flags: Vec<&str> = found.map(|(.., flag)| *flag).collect();
-            flags.dedup();
-            flags
-        };
-        let by_value =
-            flags(&|key, value| !matches!(key, "id" | "name" | "cluster") && has_value(value));
-        match by_value.is_empty() {
-            true => flags(&|key, _| error.contains(&format!("\"{key}\""))),
-            false => by_value,
-        }
+    /// The flags that have set this key, in any table.
+    pub(super) fn flags_of_key(&self, key: &str) -> Vec<&'static str> {
+        self.origins.iter().filter(|(set, ..)| *set == key).map(|(.., flag)| *flag).collect()
     }
-}
 
-/// Whether `text` contains `word`, and not only as a part of a longer path or name.
-fn has_word(text: &str, word: &str) -> bool {
-    let continues = |it: char| it.is_alphanumeric() || matches!(it, '-' | '_' | '.');
-    text.match_indices(word).any(|(at, _)| {
-        let (before, after) = (text.get(..at), text.get(at + word.len()..));
-        let is_inside =
-            |it: char| continues(it) || it == '/' && !before.is_some_and(|it| it.ends_with("//"));
-        !before.is_some_and(|it| it.ends_with(is_inside))
-            && !after.is_some_and(|it| it.starts_with(is_inside))
-    })
+    /// The flags whose value is this path or address, or a URL with it.
+    pub(super) fn flags_of_value(&self, wanted: &str) -> Vec<&'static str> {
+        let is_wanted = |text: &str| text == wanted || text.rsplit("://").next() == Some(wanted);
+        let found = self.origins.iter().filter(|(key, value, _)| {
+            let items = value.as_array().map_or(std::slice::from_ref(value), Vec::as_slice);
+            *key != "name" && items.iter().filter_map(Value::as_str).any(is_wanted)
+        });
+        found.map(|(.., flag)| *flag).collect()
+    }
 }

@@ -1,5 +1,6 @@
 //! Rewords the server's advice for an operator who uses etcd's flags and `etcdctl`.
 
+use kvstore::config::ConfigError;
 use kvstore::server::{EtcdData, Field, Record, ServeError, etcd_cluster_id};
 use migration::names::{DEFAULT_NAME, server_id};
 
@@ -22,7 +23,7 @@ const CANNOT_JOIN: &str = "if the cluster still runs etcd, kvctl cannot join it,
     server should have data, check --data-dir instead. Otherwise check that this is a peer URL";
 
 /// Phrases of the server's messages, and what replaces each. Earlier ones are replaced first.
-const PHRASES: [(&str, &str); 20] = [
+const PHRASES: [(&str, &str); 19] = [
     (
         "away and start it with --join ",
         "away, run `etcdctl member add`, and start it with the printed flags, which list ",
@@ -52,7 +53,6 @@ const PHRASES: [(&str, &str); 20] = [
     ("--join", "--initial-cluster-state=existing"),
     ("--addr ", "--initial-advertise-peer-urls "),
     ("--insecure: ", "--listen-peer-urls has an http URL: "),
-    ("\"addr\" and \"http\"", "peer URL and client URL"),
     ("set \"addr\"", "set --initial-advertise-peer-urls"),
     ("and \"listen\"", "and --listen-peer-urls"),
     ("set \"http\"", "set --advertise-client-urls"),
@@ -127,10 +127,28 @@ impl Hints {
 
 /// The error with which the server has stopped, or has not started.
 pub(super) fn failure(error: ServeError, translation: &Translation) -> Failure {
-    let Translation { cluster, data, .. } = translation;
+    let Translation { settings, cluster, data, document, .. } = translation;
+    let about = |mut flags: Vec<&str>, problem: &str| {
+        flags.dedup();
+        let sources = Vec::from_iter(flags.into_iter().map(|flag| settings.source(flag)));
+        match sources.is_empty() {
+            true => Failure::usage(problem),
+            false => Failure::usage(format!("{}: {problem}", sources.join(", "))),
+        }
+    };
     let failure = match &error {
-        ServeError::Config(error) => translation.explain(error),
-        ServeError::Listen { .. } => Failure::usage(translation.with_flags(&error.to_string())),
+        // The user has written flags, so a place in the configuration would be of no use.
+        ServeError::Config(ConfigError::Invalid { place, problem, remedy }) => {
+            let flags = place.key.as_deref().map(|key| document.flags_of_key(key));
+            about(flags.unwrap_or_default(), problem).hint(remedy)
+        }
+        ServeError::Config(ConfigError::TlsFile { file, problem, .. }) => {
+            about(document.flags_of_value(file), &format!("{file}: {problem}"))
+        }
+        ServeError::Config(error) => Failure::usage(error.to_string()),
+        ServeError::Listen { address, .. } => {
+            about(document.flags_of_value(address), &error.to_string())
+        }
         // A takeover has not found etcd's database where etcd keeps it.
         _ if EtcdData::in_error(&error) == Some(EtcdData::Only) => {
             Failure::usage(error.to_string())

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::ffi::OsString;
 use std::path::Path;
 
-use kvstore::server::blocked_reason;
+use kvstore::server::{ServeError, blocked_reason};
 use migration::names::{cluster_name, server_id};
 use proptest::prelude::*;
 use proptest::sample::select;
@@ -15,7 +15,7 @@ use raft::node::NodeId;
 use super::arguments::{self, Variables};
 use super::directory::{Contents, Membership};
 use super::flags::{self, Group, Kind, Treatment};
-use super::hints::Hints;
+use super::hints::{self, Hints};
 use super::settings::Settings;
 use super::translation::Translation;
 use super::values::Value;
@@ -31,7 +31,7 @@ fn translate(settings: Settings) -> Result<(Translation, Vec<String>), Failure> 
     let mut warnings = Vec::new();
     policy::check_refused(&settings)?;
     let translation = Translation::new(settings, Contents::Nothing, &mut warnings)?;
-    translation.configuration().map_err(|error| translation.explain(&error))?;
+    translation.configuration().map_err(|error| hints::failure(error.into(), &translation))?;
     Ok((translation, warnings))
 }
 
@@ -168,6 +168,19 @@ fn a_restart_keeps_the_listed_address_unless_the_member_has_moved() {
             Translation::new(settings.unwrap(), Contents::Member(membership), &mut Vec::new());
         assert_eq!(translation.unwrap().cluster.me.url.to_string(), format!("http://{expected}"));
     }
+}
+
+#[test]
+fn an_error_of_the_server_names_the_flag_that_has_set_its_key_or_value() {
+    let conflict = parse(&["--advertise-client-urls=http://localhost:2380"]).unwrap();
+    let error = translate(conflict).unwrap_err().to_string();
+    assert!(error.contains("--advertise-client-urls: localhost:2380 is already"), "{error}");
+
+    let metrics = parse(&["--listen-metrics-urls=http://127.0.0.1:238"]).unwrap();
+    let (translation, _) = translate(metrics).unwrap();
+    let (address, source) = ("127.0.0.1:238".to_owned(), std::io::ErrorKind::AddrInUse.into());
+    let error = hints::failure(ServeError::Listen { address, source }, &translation).to_string();
+    assert!(error.starts_with("--listen-metrics-urls: cannot listen"), "{error}");
 }
 
 #[test]

@@ -111,26 +111,6 @@ impl Translation {
         Ok(config)
     }
 
-    /// Names the user's flags instead of a place in the configuration.
-    pub(super) fn explain(&self, error: &ConfigError) -> Failure {
-        let ConfigError::Invalid { problem, remedy, .. } = error else {
-            return Failure::usage(error.to_string());
-        };
-        let failure = Failure::usage(self.with_flags(problem));
-        // Advice about a table would be of no use.
-        if remedy.contains(" [") { failure } else { failure.hint(remedy) }
-    }
-
-    /// Puts the flags that a problem is about in front of it.
-    pub(super) fn with_flags(&self, problem: &str) -> String {
-        let flags = self.document.flags_in(problem).into_iter();
-        let sources: Vec<String> = flags.map(|flag| self.settings.source(flag)).collect();
-        match sources.is_empty() {
-            true => problem.to_owned(),
-            false => format!("{}: {problem}", sources.join(", ")),
-        }
-    }
-
     /// The addresses of the other members, if this server must not bootstrap a cluster.
     pub(super) fn join_addresses(&self) -> Option<Vec<String>> {
         let others = self.cluster.others.iter().map(|other| other.url.address.clone());

@@ -59,8 +59,9 @@ impl DataPath {
     /// The path has something in it that is not replaced, or two directories have data.
     pub fn check(&self, id: &str) -> Result<Option<String>, ConfigError> {
         let (directory, configured) = (self.directory(id), self.next_to(&self.file, id));
+        let place = self.place.clone();
         let place =
-            self.place.clone().unwrap_or(ConfigLocation { path: directory.clone(), line: None });
+            place.unwrap_or(ConfigLocation { path: directory.clone(), line: None, key: None });
         let Some(misplaced) = self.misplaced(id) else {
             return judge(&self.path, &directory, place, "only {id} is expanded");
         };
@@ -88,7 +89,7 @@ fn absolute(path: &Path) -> String {
 /// The path has something in it that is not replaced.
 #[cfg(feature = "server")]
 pub(crate) fn check_directory(directory: &Path) -> Result<Option<String>, ConfigError> {
-    let place = ConfigLocation { path: directory.to_owned(), line: None };
+    let place = ConfigLocation { path: directory.to_owned(), line: None, key: None };
     let text = directory.to_string_lossy();
     match text.contains("{id}") && !holds_data(directory) {
         true => {

@@ -34,7 +34,7 @@ pub(super) fn decode(path: &Path, bytes: &[u8]) -> Result<String, ConfigError> {
     };
     let line = text.split_at(at).0.split('\n').count() as u64;
     Err(ConfigError::Invalid {
-        place: ConfigLocation { path: path.to_owned(), line: Some(line) },
+        place: ConfigLocation { path: path.to_owned(), line: Some(line), key: None },
         problem: format!("the file is not valid {} text", encoding.name()),
         remedy: ENCODING_REMEDY.to_owned(),
     })

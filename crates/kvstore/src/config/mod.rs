@@ -286,6 +286,16 @@ pub enum ConfigError {
         /// What to write instead.
         remedy: String,
     },
+    /// A file that `[tls]` names cannot be used.
+    #[error("{place}: {file}: {problem}; check the files in [tls]")]
+    TlsFile {
+        /// Where `[tls]` is.
+        place: ConfigLocation,
+        /// The path of the file.
+        file: String,
+        /// What is wrong with the file.
+        problem: String,
+    },
     /// There is no server with this id.
     #[error("no server has the id \"{id}\" in {origin}; {remedy}")]
     UnknownServer {
@@ -305,6 +315,8 @@ pub struct ConfigLocation {
     pub path: PathBuf,
     /// The line, from 1; `None` if the problem is what the file does not say.
     pub line: Option<u64>,
+    /// The key without its table, if the problem concerns one setting.
+    pub key: Option<String>,
 }
 
 impl fmt::Display for ConfigLocation {
@@ -365,7 +377,8 @@ impl Config {
             Source::File(path) => path.clone(),
             Source::Default => PathBuf::new(),
         };
-        ConfigLocation { path, line: self.lines.get(name).copied() }
+        let key = name.rsplit('.').next().map(str::to_owned);
+        ConfigLocation { path, line: self.lines.get(name).copied(), key }
     }
 
     /// The file from which this configuration can be read again.

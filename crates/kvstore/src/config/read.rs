@@ -526,7 +526,8 @@ impl<'a> Table<'a> {
 
     /// Where a key stands.
     fn place(&self, key: &str) -> ConfigLocation {
-        self.file.place(self.entries.get(key).map(|(span, _)| span.clone()))
+        let span = self.entries.get(key).map(|(span, _)| span.clone());
+        ConfigLocation { key: Some(key.to_owned()), ..self.file.place(span) }
     }
 }
 
@@ -554,7 +555,7 @@ impl File<'_> {
         let span = span.filter(|_| !self.is_generated);
         let before = span.and_then(|span| self.text.get(..span.start));
         let line = before.map(|before| before.matches('\n').count() as u64 + 1);
-        ConfigLocation { path: self.path.to_owned(), line }
+        ConfigLocation { path: self.path.to_owned(), line, key: None }
     }
 }
 

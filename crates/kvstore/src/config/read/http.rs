@@ -68,7 +68,7 @@ pub(super) fn read_address(
 ) -> Result<Option<HttpAddress>, ConfigError> {
     let conflict = |key, other: &str, address: &str| {
         let problem = format!("{address} is already an address of {other}");
-        Err(table.error(key, problem, "give each \"addr\" and \"http\" a unique address"))
+        Err(table.error(key, problem, "use another host or port"))
     };
     let http_of = |address: &str| earlier.iter().find(|other| other.advertises_http(address));
     if let Some(other) = http_of(native) {

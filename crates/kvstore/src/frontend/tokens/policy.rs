@@ -52,7 +52,7 @@ fn load_key<T>(
 ) -> Result<T, ConfigError> {
     let path = path.path(id);
     PemFile::read(&path).and_then(|file| parse(&file)).map_err(|error| ConfigError::Invalid {
-        place: ConfigLocation { path, line: None },
+        place: ConfigLocation { path, line: None, key: Some(setting.to_owned()) },
         problem: error.problem,
         remedy: format!("correct \"{setting}\" or \"jwt_algorithm\" in [auth]"),
     })

@@ -67,18 +67,17 @@ impl ServerTls {
         id: &str,
         self_signed: Option<&KeyPairFiles>,
     ) -> Result<ServerTls, ServeError> {
-        let invalid = |problem: String, remedy: &str| ConfigError::Invalid {
-            place: config.place.clone(),
-            problem,
-            remedy: remedy.to_owned(),
-        };
-        let paths = Paths::new(config, id, self_signed).map_err(|NoCertificate| {
-            let problem = "a server needs \"cert\" and \"key\" in [tls]".to_owned();
-            invalid(problem, "`kvctl cert init` creates them")
-        })?;
+        let place = || config.place.clone();
+        let paths =
+            Paths::new(config, id, self_signed).map_err(|NoCertificate| ConfigError::Invalid {
+                place: place(),
+                problem: "a server needs \"cert\" and \"key\" in [tls]".to_owned(),
+                remedy: "`kvctl cert init` creates them".to_owned(),
+            })?;
         let (files, names) = (paths.read(), PeerNames::new(&config.peer_policy.names));
-        let credentials = Credentials::new(&paths, &files, &names)
-            .map_err(|error| invalid(error.to_string(), "check the files in [tls]"))?;
+        let credentials = Credentials::new(&paths, &files, &names).map_err(|error| {
+            ConfigError::TlsFile { place: place(), file: error.file, problem: error.problem }
+        })?;
         Ok(ServerTls {
             config: config.clone(),
             paths: Arc::new(paths),
