@@ -15,6 +15,7 @@ use benches::log::used_segments;
 use benches::place::Place;
 use bytes::{Bytes, BytesMut};
 use criterion::{BatchSize, Criterion, Throughput, criterion_group, criterion_main};
+use kvstore::service::Machine;
 use kvstore::store::command::{Command, SessionId, SessionTag};
 use kvstore::store::{Condition, Operation, Store, StoreLimits};
 use kvstore::wire::frame::{self, FRAME_BYTES_MAX};
@@ -23,7 +24,7 @@ use raft::bootstrap::InitialCluster;
 use raft::node::{Config, Configuration, Envelope, Incarnation, NodeId, Payload, Voter};
 use raft::replica::{Carried, SnapshotEnvelope, Token};
 use raft::storage::{DataDir, LogOptions, RealDisk};
-use raft::{Driver, Input, StateMachine, Transport};
+use raft::{Driver, Input, Transport};
 
 const KEYS: u64 = 100_000;
 const VALUE_BYTES: usize = 100;
@@ -55,7 +56,7 @@ fn full_store() -> (Store, u64) {
         let operation =
             Operation::Set { key: key.as_bytes(), value: &value, condition: Condition::None };
         let command = Command { session: None, operation }.to_bytes();
-        store.apply(number + 1, &command).expect("a sound command");
+        store.execute(number + 1, &command).expect("a sound command").expect("there is room");
     }
     (store, KEYS + 1)
 }
@@ -120,7 +121,7 @@ fn apply(criterion: &mut Criterion) {
                 next += 1;
                 (next, command(next))
             },
-            |(index, command)| store.apply(index, &command).expect("a sound command"),
+            |(index, command)| store.execute(index, &command).expect("a sound command"),
             BatchSize::LargeInput,
         );
     });
@@ -138,7 +139,7 @@ fn snapshots(criterion: &mut Criterion, directory: &Path) {
     slowly(&mut group);
     let (store, _) = full_store();
     let mut image = Vec::new();
-    <Store as StateMachine>::write(store.image(), &mut image).expect("room in memory");
+    store.write_snapshot(&mut image).expect("room in memory");
     group.throughput(Throughput::Bytes(image.len() as u64));
     let path = directory.join("image");
     fs::write(&path, &image).expect("a directory");
@@ -152,7 +153,7 @@ fn snapshots(criterion: &mut Criterion, directory: &Path) {
     group.bench_function("write/store", |bencher| {
         bencher.iter(|| {
             let mut file = File::create(&path).expect("a directory");
-            <Store as StateMachine>::write(store.image(), &mut file).expect("the disk works");
+            store.write_snapshot(&mut file).expect("the disk works");
             file.sync_all().expect("the disk works");
         });
     });
@@ -162,7 +163,7 @@ fn snapshots(criterion: &mut Criterion, directory: &Path) {
     group.bench_function("restore/store", |bencher| {
         bencher.iter(|| {
             let mut file = File::open(&path).expect("it was written");
-            <Store as StateMachine>::restore(&mut file).expect("a sound image")
+            Store::from_snapshot(&mut file).expect("a sound image")
         });
     });
     group.finish();
@@ -185,9 +186,9 @@ fn open(directory: &Path) -> DataDir {
     DataDir::open(disk, id, "bench", || Incarnation(1)).expect("a sound directory")
 }
 
-fn start(data_dir: &mut DataDir) -> Driver<Store> {
+fn start(data_dir: &mut DataDir) -> Driver<Machine> {
     let loaded = data_dir
-        .load(&LogOptions::default(), || Store::new(StoreLimits::default()))
+        .load(&LogOptions::default(), || Machine::new(Store::new(StoreLimits::default())))
         .expect("a sound log");
     let identity = data_dir.identity();
     // One start reads the whole log: no snapshot stands for a part of it.

@@ -7,11 +7,10 @@ use bytes::Bytes;
 use kvstore::store::{Action, FeatureLevel, Store, StoreLimits};
 use kvstore::wire::Message;
 use kvstore::wire::auth::{AuthCall, Login};
-use raft::StateMachine;
 
 libfuzzer_sys::fuzz_target!(|data: &[u8]| {
     let mut store = Store::new(StoreLimits::default());
-    store.apply(1, &Action::RaiseLevel(FeatureLevel::ETCD).to_bytes(None)).unwrap();
+    store.execute(1, &Action::RaiseLevel(FeatureLevel::ETCD).to_bytes(None)).unwrap().unwrap();
     for part in data.split(|byte| *byte == b'\n').map(Bytes::copy_from_slice) {
         let _ = (Login::decode_body(&part), AuthCall::decode_body(&part));
         // A change of users, with a caller of up to two bytes that the first bytes choose.
@@ -21,7 +20,7 @@ libfuzzer_sys::fuzz_target!(|data: &[u8]| {
         let _ = store.execute(store.applied() + 1, &entry.into());
     }
     let mut snapshot = Vec::new();
-    Store::write(store.clone(), &mut snapshot).unwrap();
-    let restored = Store::restore(&mut &snapshot[..]).unwrap();
+    store.write_snapshot(&mut snapshot).unwrap();
+    let restored = Store::from_snapshot(&mut &snapshot[..]).unwrap();
     assert_eq!(restored.try_hash().unwrap(), store.try_hash().unwrap());
 });

@@ -28,7 +28,7 @@ fn measure(store: &mut Store, writes_per_view: Option<u64>) -> Result<f64, Box<d
     for batch in commands.chunks(writes_per_view.unwrap_or(WRITES) as usize) {
         let view = writes_per_view.map(|_| store.view());
         for command in batch {
-            store.apply(store.applied() + 1, command)?;
+            store.execute(store.applied() + 1, command)??;
         }
         drop(black_box(view));
     }
@@ -37,9 +37,9 @@ fn measure(store: &mut Store, writes_per_view: Option<u64>) -> Result<f64, Box<d
 
 fn main() -> Result<(), Box<dyn Error>> {
     let mut store = Store::new(StoreLimits::default());
-    store.apply(1, &Action::RaiseLevel(FeatureLevel::SUPPORTED).to_bytes(None))?;
+    store.execute(1, &Action::RaiseLevel(FeatureLevel::SUPPORTED).to_bytes(None))??;
     while store.history_size().is_some_and(|it| it.bytes < HistoryConfig::default().bytes_max) {
-        store.apply(store.applied() + 1, &command(store.applied()))?;
+        store.execute(store.applied() + 1, &command(store.applied()))??;
     }
     let changes = store.history_size().map_or(0, |it| it.changes);
     println!("{} keys, {changes} changes in the history", store.size().keys);

@@ -1,11 +1,13 @@
 //! Reads of a store that wait for their values, and panic if a value cannot be read. A server must
 //! do neither, so the store itself has no such methods.
 
+use bytes::Bytes;
+use kvstore::store::command::Undecodable;
 use kvstore::store::txn::{ResultsPage, ResultsPosition, Transaction, TxnOutcome};
 use kvstore::store::watch::{WatchFilter, WatchPage};
 use kvstore::store::{
-    EntryRef, HistoryPage, HistoryPosition, KeyRange, Keys, LoadedValues, Order, PageBudget,
-    Record, Rejection, Store, View, WatchReader,
+    Applied, EntryRef, HistoryPage, HistoryPosition, KeyRange, Keys, LoadedValues, Order,
+    PageBudget, Record, Rejection, Store, View, WatchReader,
 };
 
 fn entry(record: &Record) -> EntryRef<'_> {
@@ -14,6 +16,9 @@ fn entry(record: &Record) -> EntryRef<'_> {
 
 /// Shorthands for a [`Store`].
 pub trait InlineStore {
+    /// Executes a command that users and permissions must allow, and encodes its result.
+    fn apply(&mut self, index: u64, command: &Bytes) -> Result<Applied, Undecodable>;
+
     /// The key with its value, which must not be in a file.
     fn get(&self, key: &[u8]) -> Option<EntryRef<'_>>;
 
@@ -22,6 +27,11 @@ pub trait InlineStore {
 }
 
 impl InlineStore for Store {
+    fn apply(&mut self, index: u64, command: &Bytes) -> Result<Applied, Undecodable> {
+        let result = self.execute(index, command)?;
+        Ok(Applied::from_result(result).expect("the command is allowed"))
+    }
+
     fn get(&self, key: &[u8]) -> Option<EntryRef<'_>> {
         self.record(key).map(entry)
     }

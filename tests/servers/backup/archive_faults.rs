@@ -162,7 +162,8 @@ fn check_extractions(
     for number in 0..extractions {
         let (revision, file) = (1 + random(last), format!("{number}.snapshot"));
         archive.command(cluster, "extract", &format!("{file} --rev {revision}")).expect_code(0);
-        let store: Store = SnapshotFile::open(&*disk, &file).unwrap().restore().unwrap();
+        let snapshot = SnapshotFile::open(&*disk, &file).unwrap();
+        let store = snapshot.read_state(Store::from_snapshot).unwrap();
         assert_eq!(store.revision(), Revision(revision));
         let expected = client.list("").at_revision(Revision(revision));
         written.check(&store, &runtime.block_on(expected.into_future()).unwrap().entries);

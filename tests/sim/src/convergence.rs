@@ -4,7 +4,6 @@
 
 use kvstore::store::Store;
 use model::InlineStore;
-use raft::StateMachine;
 use raft::node::{Configuration, Index, Learner, LearnerPlan, Member, Node, Term};
 
 use crate::check::Broken;
@@ -409,11 +408,11 @@ impl World {
     fn start_cold(&mut self, all: &[usize]) -> Result<(), Broken> {
         let leader = self.leader().and_then(|leader| self.servers[leader].process.as_ref());
         let machine = leader.and_then(|process| process.driver.replica().machine());
-        let Some(before) = machine.map(|machine| machine.store().image()) else { return Ok(()) };
+        let Some(before) = machine.map(|machine| machine.store().clone()) else { return Ok(()) };
         // Its value files may be gone after the restart.
         let mut snapshot = Vec::new();
-        Store::write(before, &mut snapshot).expect("its values can be read");
-        let mut before = Store::restore(&mut &snapshot[..]).expect("it was just written");
+        before.write_snapshot(&mut snapshot).expect("its values can be read");
+        let mut before = Store::from_snapshot(&mut &snapshot[..]).expect("it was just written");
         for server in all {
             self.cut_power(*server);
         }

@@ -111,8 +111,8 @@ impl StateMachine for RecordingStore {
     type Reply = WriteResult;
     type Image = Store;
 
-    const STATE_VERSION_MAX: u16 = Store::STATE_VERSION_MAX;
-    const TEST_SNAPSHOTS: bool = Store::TEST_SNAPSHOTS;
+    const STATE_VERSION_MAX: u16 = Machine::STATE_VERSION_MAX;
+    const TEST_SNAPSHOTS: bool = Machine::TEST_SNAPSHOTS;
 
     fn apply(&mut self, index: Index, command: &Bytes) -> Result<WriteResult, Undecodable> {
         let reply = StateMachine::apply(&mut self.machine, index, command)?;
@@ -161,11 +161,11 @@ impl StateMachine for RecordingStore {
     }
 
     fn state_version(image: &Store) -> u16 {
-        Store::state_version(image)
+        Machine::state_version(image)
     }
 
     fn write(image: Store, out: &mut dyn Write) -> io::Result<()> {
-        <Store as StateMachine>::write(image, out)
+        Machine::write(image, out)
     }
 
     fn state_bytes_max(&self) -> Option<u64> {
@@ -173,7 +173,7 @@ impl StateMachine for RecordingStore {
     }
 
     fn gives_space_back(command: &Bytes) -> bool {
-        <Store as StateMachine>::gives_space_back(command)
+        Machine::gives_space_back(command)
     }
 
     fn restore(input: &mut dyn Read) -> io::Result<RecordingStore> {

@@ -3,8 +3,9 @@
 
 use std::num::NonZeroU32;
 
+use kvstore::service::Machine;
 use kvstore::store::{Action, FeatureLevel, Store, Ttl};
-use raft::StateMachine;
+use model::InlineStore;
 use raft::node::{Configuration, Index, Position, Reservation, ReservedRole, SnapshotPoint, Term};
 use raft::storage::{
     Gap, RestoreOptions, SnapshotFile, SnapshotWriter, StateHasher, restore_snapshot_reserving,
@@ -49,7 +50,7 @@ impl World {
         let (me, log) = (server.member(), server.log_options(&self.plan));
         let wanted = RestoreOptions { cluster: CLUSTER.into(), id: me.id, address: address(0) };
         // The checks keep a record for every index, so this restore skips none.
-        let gap = Gap::<Store> { entries: 0, skip: |_, _| {} };
+        let gap = Gap::<Machine> { entries: 0, skip: |_, _| {} };
         let (disk, file) = (server.disk.disk(), save(store));
         restore_snapshot_reserving(&disk, &file, &wanted, &log, me.incarnation, gap, reserved)
             .expect("the disk works");
@@ -59,8 +60,8 @@ impl World {
 fn save(store: Store) -> SnapshotFile {
     const NAME: &str = "saved";
     let position = Position { index: Index(store.applied()), term: Term(1) };
-    let (version, mut state) = (Store::state_version(&store), Vec::new());
-    Store::write(store, &mut state).expect("a vector takes all bytes");
+    let (version, mut state) = (store.level().0, Vec::new());
+    store.write_snapshot(&mut state).expect("a vector takes all bytes");
     let (disk, configuration) = (SimDisk::new().disk(), Configuration::default());
     let mut hasher = StateHasher::new(position, &configuration);
     hasher.update(&state);

@@ -13,7 +13,6 @@ use kvstore::store::{Action, Condition, FeatureLevel, Operation, Store, StoreLim
 use kvstore::wire::feed::{Changes, FeedEntry, Moment};
 use kvstore::wire::response::EntryKind;
 use proptest::prelude::*;
-use raft::StateMachine;
 use raft::node::{Configuration, Incarnation, Member, NodeId, Voter};
 
 use super::archive::Archive;
@@ -115,7 +114,7 @@ impl Cluster {
 
     fn apply(&mut self, payload: bytes::Bytes) {
         let mut store = self.states.last().unwrap().clone();
-        store.apply(self.index() + 1, &payload).unwrap();
+        store.execute(self.index() + 1, &payload).unwrap().unwrap();
         self.states.push(store);
         self.entries.push(FeedEntry { term: 1, kind: EntryKind::Command, payload });
     }
@@ -213,7 +212,7 @@ impl Process {
         self.writer.append_empty()?;
         let id = BaseId { index: cluster.index(), segment: self.writer.begin_base() };
         let mut state = Vec::new();
-        <Store as StateMachine>::write(cluster.states.last().unwrap().clone(), &mut state)?;
+        cluster.states.last().unwrap().write_snapshot(&mut state)?;
         let member = Member { id: NodeId::new("s1").unwrap(), incarnation: Incarnation(1) };
         let members = Configuration::new(vec![Voter { member, address: "h:1".into() }]).unwrap();
         let base = Base {

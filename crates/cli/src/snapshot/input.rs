@@ -123,7 +123,7 @@ impl Input<'_> {
 }
 
 fn open_on(disk: &dyn Disk, name: &str) -> Result<SnapshotFile, SnapshotError> {
-    SnapshotFile::open(disk, name).and_then(SnapshotFile::readable_by::<kvstore::store::Store>)
+    SnapshotFile::open(disk, name).and_then(SnapshotFile::readable_by::<kvstore::service::Machine>)
 }
 
 /// A segment of etcd's WAL starts with the length of a short record, whose type is 4 (a CRC).

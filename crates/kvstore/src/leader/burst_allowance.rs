@@ -118,9 +118,9 @@ impl BurstAllowance {
 
 #[cfg(test)]
 mod tests {
-    use raft::StateMachine;
 
     use super::*;
+    use crate::inline::InlineStore;
     use crate::store::command::Command;
     use crate::store::{Action, Condition, FeatureLevel, Operation, StoreLimits};
 
@@ -174,8 +174,8 @@ mod tests {
             let compact = Action::CompactThrough(self.store.revision()).to_bytes(None);
             self.store.apply(self.store.applied() + 1, &compact).unwrap();
             let mut bytes = Vec::new();
-            <Store as StateMachine>::write(self.store.clone(), &mut bytes).unwrap();
-            self.store = <Store as StateMachine>::restore(&mut &bytes[..]).unwrap();
+            self.store.write_snapshot(&mut bytes).unwrap();
+            self.store = Store::from_snapshot(&mut &bytes[..]).unwrap();
             self.observe();
         }
 

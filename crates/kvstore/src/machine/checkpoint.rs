@@ -20,7 +20,7 @@ pub(super) fn prepare(image: &Store) -> Vec<Attachment> {
 /// Without files it writes a self-contained snapshot.
 pub(crate) fn write(image: Store, listed: &[Attachment], out: &mut dyn Write) -> io::Result<()> {
     if listed.is_empty() {
-        return Store::write(image, out);
+        return image.write_snapshot(out);
     }
     let files = image.value_files().and_then(|files| files.checkpoint_files(listed));
     let files =
@@ -135,7 +135,7 @@ pub(super) fn convert<T>(
 ) -> io::Result<T> {
     std::thread::scope(|scope| {
         let (mut reader, mut writer) = io::pipe()?;
-        let writing = scope.spawn(move || Store::write(store, &mut writer));
+        let writing = scope.spawn(move || store.write_snapshot(&mut writer));
         let result = read(&mut reader);
         drop(reader);
         // The error of one side makes the other one fail too.

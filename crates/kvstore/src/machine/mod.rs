@@ -13,101 +13,38 @@ use std::ops::ControlFlow;
 
 use arrayvec::ArrayVec;
 use bytes::Bytes;
+use raft::Undecodable;
 use raft::node::Index;
-use raft::storage::{Attachment, Attachments};
-use raft::{StateMachine, Undecodable};
 
 #[cfg(feature = "server")]
 pub(crate) use self::checkpoint::load_saved_store;
 pub use self::checkpoint::{read_intact_state, read_saved_state};
 use crate::store::compression::expand;
 use crate::store::{
-    Applied, FeatureLevel, ImportedState, KeyVersion, LoadError, LogCommand, PREFETCHED_MAX,
+    FeatureLevel, ImportedState, KeyVersion, LoadError, LogCommand, PREFETCHED_MAX,
     RECORD_BYTES_MAX, SnapshotCounter, SnapshotLoader, SnapshotSummary, Store, TreePath,
 };
 
 /// Records are small, and what they are written to or read from is not fast with small pieces.
 const BUFFER_BYTES: usize = 64 << 10;
 
-/// A smaller history is cheap to write again, and does not postpone snapshots.
-const POSTPONING_BYTES_MIN: u64 = 16 << 20;
-
-/// Limits what the history adds to the log, which a restart has to replay.
-const POSTPONING_BYTES_MAX: u64 = 256 << 20;
-
-impl StateMachine for Store {
-    type Reply = Applied;
-    type Image = Store;
-
-    const STATE_VERSION_MAX: u16 = FeatureLevel::SUPPORTED.0;
-    // A second copy would double the memory of a large store. The simulator restores snapshots.
-    const TEST_SNAPSHOTS: bool = false;
-
-    fn apply(&mut self, index: Index, command: &Bytes) -> Result<Applied, Undecodable> {
-        Store::apply(self, index.0, command).map_err(|error| undecodable(index, &error))
-    }
-
-    fn apply_all<'a>(
-        &mut self,
-        commands: impl Iterator<Item = (Index, &'a Bytes)>,
-        mut answer: impl FnMut(Applied),
-    ) -> Result<(), Undecodable> {
-        apply_prefetched(self, commands, |store, (index, _), command, path| {
-            answer(Applied::without_auth(store.apply_decoded(index.0, command, path)?));
-            Ok(ControlFlow::Continue(()))
-        })
-    }
-
-    fn advance(&mut self, index: Index) {
-        Store::advance(self, index.0);
-    }
-
-    fn applied(&self) -> Index {
-        Index(Store::applied(self))
-    }
-
-    fn image(&self) -> Store {
-        self.clone()
-    }
-
-    fn write(image: Store, out: &mut dyn Write) -> io::Result<()> {
+impl Store {
+    /// Writes a self-contained snapshot, which includes the values that are in files.
+    ///
+    /// # Errors
+    /// `out` failed, or a stored value cannot be read.
+    pub fn write_snapshot(&self, out: &mut dyn Write) -> io::Result<()> {
         let mut out = BufWriter::with_capacity(BUFFER_BYTES, out);
-        image.load_records(None, |record| write_record(&mut out, record), io::Error::from)?;
+        self.load_records(None, |record| write_record(&mut out, record), io::Error::from)?;
         out.flush()
     }
 
-    fn state_version(image: &Store) -> u16 {
-        image.level().0
-    }
-
-    fn state_bytes_max(&self) -> Option<u64> {
-        Some(self.snapshot_space_bytes())
-    }
-
-    fn history_bytes(&self) -> u64 {
-        let bytes = self.snapshot_history_bytes();
-        if bytes < POSTPONING_BYTES_MIN { 0 } else { bytes.min(POSTPONING_BYTES_MAX) }
-    }
-
-    fn gives_space_back(command: &Bytes) -> bool {
-        LogCommand::with_entry(command, |it| it.mutation.gives_space_back()) == Ok(true)
-    }
-
-    fn restore(input: &mut dyn Read) -> io::Result<Store> {
+    /// Loads a self-contained snapshot into memory.
+    ///
+    /// # Errors
+    /// `input` failed, or is not a snapshot.
+    pub fn from_snapshot(input: &mut dyn Read) -> io::Result<Store> {
         load(input, SnapshotLoader::default())
-    }
-
-    // A plain store can open the checkpoint of a server. It loads all values, because its released
-    // methods cannot read a file. The server and its tools use `Machine` instead.
-    fn restore_attached(
-        input: &mut dyn Read,
-        attachments: &Attachments,
-        listed: Vec<Attachment>,
-    ) -> io::Result<Store> {
-        if listed.is_empty() {
-            return Self::restore(input);
-        }
-        checkpoint::convert(checkpoint::restore(input, attachments, listed)?, Self::restore)
     }
 }
 
@@ -133,7 +70,7 @@ pub(crate) fn write_base(
     mut out: &mut dyn Write,
 ) -> io::Result<()> {
     store.head_for_backup(level).iter().try_for_each(|head| write_record(&mut out, head))?;
-    <Store as StateMachine>::write(store, out)
+    store.write_snapshot(out)
 }
 
 /// Writes the snapshot state of a store that holds `state` and `keys`.
@@ -214,7 +151,7 @@ pub fn read_summary(input: &mut dyn Read) -> io::Result<SnapshotSummary> {
     counter.finish().map_err(malformed)
 }
 
-/// The [version](StateMachine::state_version) of the state that begins with these bytes.
+/// The [version](raft::StateMachine::state_version) of the state that begins with these bytes.
 #[must_use]
 pub fn read_state_version(beginning: &[u8]) -> u16 {
     read_head(beginning).level().0
@@ -261,6 +198,7 @@ fn malformed(what: impl ToString) -> io::Error {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::inline::InlineStore;
     use crate::store::command::Command;
     use crate::store::{Condition, Operation, RestoreError, Revision, StoreLimits};
 
@@ -281,7 +219,7 @@ mod tests {
 
     fn written(store: Store) -> Vec<u8> {
         let mut out = Vec::new();
-        <Store as StateMachine>::write(store, &mut out).unwrap();
+        store.write_snapshot(&mut out).unwrap();
         out
     }
 
@@ -291,7 +229,7 @@ mod tests {
         for keys in 0..=150 {
             let mut store = store(keys);
             let written_before = written(store.clone());
-            let mut restored = <Store as StateMachine>::restore(&mut &written_before[..]).unwrap();
+            let mut restored = Store::from_snapshot(&mut &written_before[..]).unwrap();
             for number in [0, keys / 2, keys + 1] {
                 let index = store.applied() + 1;
                 set(&mut store, index, number);

@@ -15,13 +15,19 @@ use super::background::{BackgroundCommand, INLINE_WORK_MAX};
 use super::{apply_prefetched, checkpoint};
 use crate::store::auth::AuthError;
 use crate::store::{
-    LoadError, LogCommand, Mutation, Revision, SessionTag, Store, TreePath, View, WriteError,
-    WriteResult,
+    FeatureLevel, LoadError, LogCommand, Mutation, Revision, SessionTag, Store, TreePath, View,
+    WriteError, WriteResult,
 };
 use crate::value_files::ValueFiles;
 
 /// The number of denied commands that are remembered for `kvctl log`.
 const DENIED_MAX: usize = 1 << 16;
+
+/// A smaller history is cheap to write again, and does not postpone snapshots.
+const POSTPONING_BYTES_MIN: u64 = 16 << 20;
+
+/// Limits what the history adds to the log, which a restart has to replay.
+const POSTPONING_BYTES_MAX: u64 = 256 << 20;
 
 /// A store that is observed while it applies commands. Observations are not replicated state.
 #[derive(Debug)]
@@ -81,6 +87,11 @@ impl Machine {
     /// See [`Store::skip_ahead`].
     pub(crate) fn skip_ahead(&mut self, gap: u64) {
         self.store.skip_ahead(gap);
+    }
+
+    /// See [`Store::skip_entries`].
+    pub(crate) fn skip_entries(&mut self, gap: u64) {
+        self.store.skip_entries(gap);
     }
 
     /// Records the commands of the sessions with these nonces. A machine that replaces this one
@@ -239,8 +250,9 @@ impl StateMachine for Machine {
     type Reply = WriteResult;
     type Image = Store;
 
-    const STATE_VERSION_MAX: u16 = Store::STATE_VERSION_MAX;
-    const TEST_SNAPSHOTS: bool = Store::TEST_SNAPSHOTS;
+    const STATE_VERSION_MAX: u16 = FeatureLevel::SUPPORTED.0;
+    // A second copy would double the memory of a large store. The simulator restores snapshots.
+    const TEST_SNAPSHOTS: bool = false;
     const WRITES_PARITY: bool = true;
 
     fn apply(&mut self, index: Index, command: &Bytes) -> Result<WriteResult, Undecodable> {
@@ -278,31 +290,32 @@ impl StateMachine for Machine {
     }
 
     fn image(&self) -> Store {
-        self.store.image()
+        self.store.clone()
     }
 
     fn write(image: Store, out: &mut dyn Write) -> io::Result<()> {
-        <Store as StateMachine>::write(image, out)
+        image.write_snapshot(out)
     }
 
     fn state_version(image: &Store) -> u16 {
-        Store::state_version(image)
+        image.level().0
     }
 
     fn state_bytes_max(&self) -> Option<u64> {
-        self.store.state_bytes_max()
+        Some(self.store.snapshot_space_bytes())
     }
 
     fn history_bytes(&self) -> u64 {
-        StateMachine::history_bytes(&self.store)
+        let bytes = self.store.snapshot_history_bytes();
+        if bytes < POSTPONING_BYTES_MIN { 0 } else { bytes.min(POSTPONING_BYTES_MAX) }
     }
 
     fn gives_space_back(command: &Bytes) -> bool {
-        Store::gives_space_back(command)
+        LogCommand::with_entry(command, |it| it.mutation.gives_space_back()) == Ok(true)
     }
 
     fn restore(input: &mut dyn Read) -> io::Result<Machine> {
-        <Store as StateMachine>::restore(input).map(Machine::new)
+        Store::from_snapshot(input).map(Machine::new)
     }
 
     fn attach(self, attachments: &Attachments) -> Machine {

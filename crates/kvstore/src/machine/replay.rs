@@ -3,7 +3,6 @@
 use std::io::{self, Read, Write};
 use std::sync::Arc;
 
-use raft::StateMachine;
 use raft::node::{Configuration, Index, Position, SnapshotPoint, Term};
 
 use super::checkpoint::load_into_scratch;
@@ -77,7 +76,7 @@ impl Replay {
     /// # Errors
     /// `out` failed, or a value cannot be read.
     pub fn write_backup(&self, out: &mut dyn Write) -> io::Result<()> {
-        <Store as StateMachine>::write(self.store.clone().into_backup(self.store.level()), out)
+        self.store.clone().into_backup(self.store.level()).write_snapshot(out)
     }
 
     /// Writes one of etcd's snapshot files.

@@ -95,6 +95,7 @@ impl PrefixReservations {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::inline::InlineStore;
     use crate::store::auth::Caller;
     use crate::store::nested::{Block, NestedTxn, Step};
     use crate::store::prefix_quota::{PrefixQuota, QuotaChange};

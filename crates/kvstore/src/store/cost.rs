@@ -244,6 +244,7 @@ mod tests {
     use bytes::Bytes;
 
     use super::*;
+    use crate::inline::InlineStore;
     use crate::store::nested::{Block, NestedTxn};
     use crate::store::{
         Action, Extension, FeatureLevel, Keys, Revision, SessionId, SessionTag, SetLease,

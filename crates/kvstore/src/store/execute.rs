@@ -14,8 +14,8 @@ use super::session::Sessions;
 use super::tree::{PREFETCHED_MAX, TreePath};
 use super::upload::{LargeTxn, TxnPayload, Uploads};
 use super::{
-    Alarms, Applied, Compaction, FeatureLevel, LeaseSeed, LoadError, LogCommand, MemberTable,
-    Mutation, ReadError, Rejection, Revision, Store, WriteError, WriteOutcome, WriteResult,
+    Alarms, Compaction, FeatureLevel, LeaseSeed, LoadError, LogCommand, MemberTable, Mutation,
+    ReadError, Rejection, Revision, Store, WriteError, WriteOutcome, WriteResult,
 };
 
 /// Why a mutation has no outcome.
@@ -50,15 +50,8 @@ impl Store {
     /// Bytes that are not a command change nothing. They mean that this build cannot follow the
     /// log any further, and the server must stop.
     ///
-    /// [`Applied`] cannot express an error of users and permissions. Such a command changes
-    /// nothing, and is reported as [`Rejection::LevelTooLow`].
-    pub fn apply(&mut self, index: u64, command: &Bytes) -> Result<Applied, Undecodable> {
-        self.execute(index, command).map(Applied::without_auth)
-    }
-
-    /// Like [`apply`](Self::apply), with the complete result. If a stored value cannot be read, it
-    /// reports that as an undecodable command, and the store must be discarded.
-    #[doc(hidden)]
+    /// If a stored value cannot be read, the command is reported as undecodable, and the store must
+    /// be discarded.
     pub fn execute(&mut self, index: u64, command: &Bytes) -> Result<WriteResult, Undecodable> {
         let applied = LogCommand::with_entry(command, |command| {
             self.apply_decoded(index, command, &TreePath::default())

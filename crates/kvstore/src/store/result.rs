@@ -68,12 +68,6 @@ impl Applied {
         })
     }
 
-    /// Converts a result for the released API, which reports an [`AuthError`] as a level that is
-    /// too low.
-    pub(crate) fn without_auth(result: WriteResult) -> Applied {
-        Applied::from_result(result).unwrap_or(Applied::Rejected(Rejection::LevelTooLow))
-    }
-
     /// The inverse of [`from_result`](Self::from_result).
     pub(super) fn into_result(self) -> WriteResult {
         Ok(match self {

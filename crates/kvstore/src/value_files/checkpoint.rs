@@ -1,7 +1,6 @@
 //! How a checkpoint refers to the values in its files.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::panic::{RefUnwindSafe, UnwindSafe};
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
@@ -130,10 +129,6 @@ impl RestoredFiles {
         (is_inside && bytes <= length).then_some(Place { file, offset, bytes })
     }
 }
-
-// `SnapshotLoader` was released with these traits.
-impl UnwindSafe for RestoredFiles {}
-impl RefUnwindSafe for RestoredFiles {}
 
 impl std::fmt::Debug for RestoredFiles {
     fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {

@@ -36,7 +36,6 @@ pub(crate) mod tests;
 mod value;
 
 use std::collections::{BTreeMap, VecDeque};
-use std::panic::{RefUnwindSafe, UnwindSafe};
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock, Weak};
 use std::{fmt, io};
@@ -258,10 +257,6 @@ impl fmt::Debug for ValueFiles {
         formatter.debug_struct("ValueFiles").field("options", &self.options).finish_non_exhaustive()
     }
 }
-
-// `Store` and `View` were released with these traits. A panic cannot change a value.
-impl UnwindSafe for ValueFiles {}
-impl RefUnwindSafe for ValueFiles {}
 
 fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)

@@ -4,7 +4,6 @@
 //! A version that keeps the value of the previous one has only a head of its own. It shares
 //! everything else with the *origin* of the value.
 
-use std::panic::{RefUnwindSafe, UnwindSafe};
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Mutex};
 use std::{fmt, io};
@@ -347,9 +346,6 @@ impl Drop for StoredValue {
 
 // A large store has millions of them, so the second source must not take additional memory.
 const _: () = assert!(size_of::<Source>() == size_of::<State>());
-
-impl UnwindSafe for StoredValue {}
-impl RefUnwindSafe for StoredValue {}
 
 impl fmt::Debug for StoredValue {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {

@@ -15,7 +15,6 @@ use proptest::collection::vec;
 use proptest::prelude::*;
 use proptest::test_runner::{Config, RngSeed};
 use prost::Message;
-use raft::StateMachine;
 use raft::node::{
     Configuration, Incarnation, Index, Member, NodeId, Position, SnapshotPoint, Term, Voter,
 };
@@ -105,9 +104,9 @@ fn load(file: &[u8], contents: &Contents) -> Store {
     let (mut state, mut written) = (contents.state.clone(), Vec::new());
     state.raise_revision(Revision(state.revision().0 + 1));
     write_imported(&state, contents.keys.read_all(&file, &state), &mut written).unwrap();
-    let store = <Store as StateMachine>::restore(&mut &written[..]).unwrap();
+    let store = Store::from_snapshot(&mut &written[..]).unwrap();
     let mut rewritten = Vec::new();
-    <Store as StateMachine>::write(store.clone(), &mut rewritten).unwrap();
+    store.write_snapshot(&mut rewritten).unwrap();
     assert!(rewritten == written, "a store with this state writes other records");
     store
 }

@@ -11,7 +11,6 @@ use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
 use kvstore::config::Config;
 use kvstore::server::{Pace, Staging, restore_member};
 use kvstore::store::{Revision, Store};
-use raft::StateMachine;
 
 use super::directory::Directory;
 use super::error::Error;
@@ -147,7 +146,7 @@ impl States {
         let path = directory.state(plan.id);
         let write = || {
             let mut out = Summed { out: directory.temporary_file()?, sum: Checksum::default() };
-            <Store as StateMachine>::write(store, &mut out)?;
+            store.write_snapshot(&mut out)?;
             directory.publish(out.out, &path).map(|()| out.sum)
         };
         let state = write().map_err(|error| Error::file("write", &path, &error))?;

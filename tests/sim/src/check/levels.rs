@@ -1,6 +1,7 @@
 //! The previous release can follow its cluster for as long as it runs on a member: no leader
 //! proposes a command above its level, and snapshots have the version of their level.
 
+use kvstore::service::Machine;
 use kvstore::store::{FeatureLevel, Store};
 use raft::StateMachine;
 use raft::node::{Member, Node};
@@ -76,8 +77,8 @@ impl Levels {
         // The version follows the length and the kind of the first record. A restore holds the
         // other records to it.
         let mut records = Vec::new();
-        Store::write(image.clone(), &mut records).unwrap();
-        let versions = (Store::state_version(image), records.get(5).copied());
+        image.write_snapshot(&mut records).unwrap();
+        let versions = (Machine::state_version(image), records.get(5).copied());
         if versions == due {
             return Ok(());
         }

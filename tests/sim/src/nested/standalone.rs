@@ -8,7 +8,7 @@ use kvstore::store::nested::{Block, NestedTxn, Step};
 use kvstore::store::{
     Action, Applied, Extension, FeatureLevel, SessionId, SessionTag, Store, StoreLimits,
 };
-use raft::StateMachine;
+use model::InlineStore;
 use raft::node::Index;
 use wal::sim_disk::Random;
 
@@ -133,8 +133,8 @@ impl Standalone {
 
     fn reload(&mut self) -> Result<(), Broken> {
         let mut snapshot = Vec::new();
-        Store::write(self.store.clone(), &mut snapshot).expect("a vector takes all bytes");
-        let loaded = Store::restore(&mut &snapshot[..]);
+        self.store.write_snapshot(&mut snapshot).expect("a vector takes all bytes");
+        let loaded = Store::from_snapshot(&mut &snapshot[..]);
         let unreadable = |error| Broken::new("cold restart", format!("no snapshot: {error}"));
         self.store = loaded.map_err(unreadable)?;
         Ok(())

@@ -136,10 +136,10 @@ mod tests {
         let join = |key| NestedTxn::new(if_created_at(key, 0, put(key, Bytes::new(), 0)));
         let leave = |at: usize, revision| leave(&prefix(b"lock"), &keys[at], revision);
         let mut store = Store::new(StoreLimits::default());
-        store.apply(1, &Action::RaiseLevel(FeatureLevel::ETCD).to_bytes(None)).unwrap();
+        store.execute(1, &Action::RaiseLevel(FeatureLevel::ETCD).to_bytes(None)).unwrap().unwrap();
         // The last one is the leave of an earlier contender with the same key.
         for txn in keys.iter().map(join).chain([leave(0, 2), leave(1, 3), leave(2, 3)]) {
-            store.apply(store.applied() + 1, &txn.to_command()).unwrap();
+            store.execute(store.applied() + 1, &txn.to_command()).unwrap().unwrap();
         }
         assert_eq!(keys.each_ref().map(|key| store.record(key).is_some()), [true, false, true]);
     }

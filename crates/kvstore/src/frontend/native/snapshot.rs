@@ -7,7 +7,6 @@ use std::io::{self, Write};
 use std::rc::Rc;
 
 use bytes::{Bytes, BytesMut};
-use raft::StateMachine;
 use raft::node::SnapshotPoint;
 use raft::storage::StateHasher;
 use tokio::sync::mpsc;
@@ -102,7 +101,7 @@ fn write(
     let buffer = BytesMut::new();
     let mut out = PartWriter { parts, hash, state_bytes: 0, buffer };
     let written = match format {
-        Format::Kvctl(level) => <Store as StateMachine>::write(image.into_backup(level), &mut out),
+        Format::Kvctl(level) => image.into_backup(level).write_snapshot(&mut out),
         Format::Export(ExportFormat::Replica, level) => write_base(image, level, &mut out),
         Format::Export(ExportFormat::Etcd, _) => {
             EtcdBackup::new(point, &image).and_then(|it| it.write(&mut out))

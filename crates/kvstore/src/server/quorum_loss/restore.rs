@@ -5,7 +5,6 @@ use std::io::{self, Write};
 use std::path::Path;
 use std::sync::Arc;
 
-use raft::StateMachine;
 use raft::bootstrap::{ClusterId, InitialCluster};
 use raft::node::{Incarnation, Index, Member, Reservation, ReservedRole, SnapshotPoint};
 use raft::storage::{
@@ -16,6 +15,7 @@ use raft::storage::{
 use super::first_revision::FirstRevision;
 use super::new_cluster::{NewClusterError, offline_log_options};
 use crate::config::{Config, check_directory};
+use crate::machine::observed::Machine;
 use crate::machine::{load_saved_store, write_imported};
 use crate::server::error::ServeError;
 use crate::store::{FeatureLevel, ImportedState, KeyVersion, Revision, Store};
@@ -96,9 +96,9 @@ pub fn restore(
         if !plan.reserved.is_empty() {
             store.raise_to_etcd_level();
         }
-        Ok(store)
+        Ok(Machine::new(store))
     };
-    let skip = Gap { entries: index_gap, skip: Store::skip_entries };
+    let skip = Gap { entries: index_gap, skip: Machine::skip_entries };
     let cluster_id = restore_loaded(
         &disk,
         (snapshot, load),
@@ -153,7 +153,7 @@ pub fn restore_with_history(
     let streamed = StreamedState {
         index: Index(store.applied()),
         version: store.level().0,
-        write: |out: &mut dyn Write| <Store as StateMachine>::write(store, out),
+        write: move |out: &mut dyn Write| store.write_snapshot(out),
     };
     let cluster_id =
         restore_streamed(&disk, streamed, &plan.first, &options, incarnation, reserved)?;

@@ -14,7 +14,6 @@ use std::io::{self, Read, Write};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use raft::StateMachine;
 use raft::bootstrap::InitialCluster;
 use raft::node::{Configuration, Member, Position, SnapshotPoint};
 use raft::storage::{Attachment, Disk, SnapshotOptions, StagedSnapshots, restore_staged_member};
@@ -194,7 +193,7 @@ impl Staging {
         store.value_files().into_iter().for_each(|files| files.flush_for_checkpoint(0));
         let listed = ValueFiles::files_of(store.stored_values());
         let write = |out: &mut dyn Write| checkpoint::write(store.clone(), &listed, out);
-        self.snapshots.write(name, point, (Store::state_version(store), &listed), write)?;
+        self.snapshots.write(name, point, (store.level().0, &listed), write)?;
         self.kept().checkpoints.insert(name.to_owned(), listed);
         Ok(())
     }

@@ -4,7 +4,6 @@ use std::num::NonZeroU32;
 
 use bytes::Bytes;
 use proptest::prelude::*;
-use raft::StateMachine;
 
 use crate::inline::InlineStore;
 use crate::store::auth::AuthError::*;
@@ -81,9 +80,9 @@ fn txn(session: Option<SessionTag>, operation: TxnOperation) -> Bytes {
 
 fn reloaded(store: &Store) -> Store {
     let mut bytes = Vec::new();
-    <Store as StateMachine>::write(store.clone(), &mut bytes).unwrap();
+    store.write_snapshot(&mut bytes).unwrap();
     assert!(bytes.len() as u64 <= store.records_bytes_max());
-    <Store as StateMachine>::restore(&mut &bytes[..]).unwrap()
+    Store::from_snapshot(&mut &bytes[..]).unwrap()
 }
 
 fn is_foreign(verdict: Verdict) -> bool {

@@ -4,7 +4,6 @@ use super::*;
 use crate::inline::InlineView;
 use crate::store::command::{CommandLimits, Invalid, validate};
 use crate::store::txn::*;
-use raft::StateMachine;
 
 impl Log {
     pub(super) fn with_history(limits: StoreLimits) -> Log {
@@ -38,7 +37,7 @@ impl Log {
     pub(super) fn restored(&self) -> Log {
         let bytes = written(&self.store);
         assert!(bytes.len() as u64 <= self.store.records_bytes_max());
-        let store = Store::restore(&mut &bytes[..]).unwrap();
+        let store = Store::from_snapshot(&mut &bytes[..]).unwrap();
         assert!(written(&store) == bytes, "equal states must give equal bytes");
         Log { store, next: self.next }
     }
@@ -46,7 +45,7 @@ impl Log {
 
 fn written(store: &Store) -> Vec<u8> {
     let mut bytes = Vec::new();
-    Store::write(store.clone(), &mut bytes).unwrap();
+    store.write_snapshot(&mut bytes).unwrap();
     bytes
 }
 
@@ -236,7 +235,7 @@ fn a_snapshot_with_any_byte_changed_is_refused() {
         for bit in sweep::size(0..8, at % 8..at % 8 + 1) {
             let mut bytes = whole.clone();
             bytes[at] ^= 1 << bit;
-            assert!(Store::restore(&mut &bytes[..]).is_err(), "bit {bit} of byte {at}");
+            assert!(Store::from_snapshot(&mut &bytes[..]).is_err(), "bit {bit} of byte {at}");
         }
     }
 }

@@ -156,6 +156,6 @@ fn an_import_without_a_gap_keeps_the_key_of_its_last_revision() {
     };
     assert!(write(Revision(6)).is_err());
     let bytes = write(Revision(5)).unwrap();
-    let store = <Store as raft::StateMachine>::restore(&mut &bytes[..]).unwrap();
+    let store = Store::from_snapshot(&mut &bytes[..]).unwrap();
     assert_eq!(store.get(b"a").unwrap().state.mod_revision, store.revision());
 }

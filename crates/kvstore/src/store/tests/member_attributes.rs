@@ -33,7 +33,7 @@ fn store_after(level: FeatureLevel, commands: &[bytes::Bytes]) -> Store {
 
 fn written(store: &Store) -> Vec<u8> {
     let mut bytes = Vec::new();
-    <Store as StateMachine>::write(store.clone(), &mut bytes).unwrap();
+    store.write_snapshot(&mut bytes).unwrap();
     bytes
 }
 
@@ -44,7 +44,7 @@ fn each_incarnation_has_its_own_urls_and_they_survive_a_snapshot() {
     let store = store_after(FeatureLevel::ETCD, &[set(1, &["a"]), set(2, &many), set(1, &["c"])]);
     let bytes = written(&store);
     assert!(bytes.len() as u64 <= store.records_bytes_max());
-    let loaded = <Store as StateMachine>::restore(&mut &bytes[..]).unwrap();
+    let loaded = Store::from_snapshot(&mut &bytes[..]).unwrap();
     assert_eq!(loaded.members().of("s1", 1).client_urls(), ["c"]);
     assert_eq!(loaded.members().of("s1", 2).client_urls(), many);
     assert_eq!(loaded.revision().0, 1);
@@ -70,7 +70,7 @@ fn the_name_and_the_peer_scheme_count_in_the_digest_and_survive_a_snapshot() {
                 let store = store_after(FeatureLevel::ETCD, &[set_named(name, peer_has_tls, urls)]);
                 let bytes = written(&store);
                 assert!(bytes.len() as u64 <= store.records_bytes_max());
-                let loaded = <Store as StateMachine>::restore(&mut &bytes[..]).unwrap();
+                let loaded = Store::from_snapshot(&mut &bytes[..]).unwrap();
                 let found = loaded.members().of("s1", 1);
                 assert_eq!(found.name(), Some(name).filter(|name| *name != "s1"));
                 assert_eq!(found.peer_has_tls(), peer_has_tls);
@@ -103,7 +103,7 @@ fn the_command_needs_its_level_fits_a_full_disk_and_is_not_for_clients() {
     for command in [set(1, &["a"]), set_named("other", true, &[])] {
         let applied = store_after(FeatureLevel::LEASES, &[]).apply(2, &command);
         assert_eq!(applied, Ok(Applied::Rejected(Rejection::LevelTooLow)));
-        assert!(Store::gives_space_back(&command));
+        assert!(crate::service::Machine::gives_space_back(&command));
         assert_eq!(
             command::validate(&command, &CommandLimits::default()),
             Err(Invalid::NotForClients)

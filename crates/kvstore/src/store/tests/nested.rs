@@ -6,6 +6,7 @@ use super::super::command::{CommandLimits, Invalid, validate};
 use super::super::nested::{Condition, *};
 use super::super::txn::{Branch, Relation, TxnOutcome};
 use super::{Log, *};
+use crate::inline::InlineStore;
 
 impl Log {
     pub(super) fn at_level_3() -> Log {

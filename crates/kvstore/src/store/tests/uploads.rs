@@ -1,13 +1,11 @@
 //! Transactions that take several log entries, and the other limits that feature level 4 lifts.
 
-use raft::StateMachine;
-
 use super::super::nested::{Block, Condition, NestedTxn, SignedOperand, Step, StepResult};
 use super::super::txn::{COMPARED_KEYS_MAX, Relation, TXN_LIST_MAX};
 use super::super::upload::{PART_BYTES, TxnPayload, UPLOADS_MAX, UploadId};
 use super::super::watch::{WatchFilter, WatchItem};
 use super::{Log, *};
-use crate::inline::{InlineView, InlineWatch};
+use crate::inline::{InlineStore, InlineView, InlineWatch};
 use crate::store::SetLease;
 
 fn at_level_4() -> Log {
@@ -39,9 +37,9 @@ impl Log {
 
     fn reload(&mut self) {
         let mut state = Vec::new();
-        <Store as StateMachine>::write(self.store.clone(), &mut state).unwrap();
+        self.store.write_snapshot(&mut state).unwrap();
         assert!(state.len() as u64 <= self.store.records_bytes_max());
-        self.store = <Store as StateMachine>::restore(&mut &state[..]).unwrap();
+        self.store = Store::from_snapshot(&mut &state[..]).unwrap();
     }
 }
 

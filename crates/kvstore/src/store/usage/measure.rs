@@ -145,6 +145,7 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
+    use crate::inline::InlineStore;
     use crate::store::command::Command;
     use crate::store::{Action, Condition, FeatureLevel, Operation, Revision, Store, StoreLimits};
 

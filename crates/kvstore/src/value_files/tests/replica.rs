@@ -8,7 +8,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use raft::StateMachine;
 use raft::bootstrap::InitialCluster;
 use raft::node::{Config, Configuration, Envelope, Incarnation, NodeId, Payload, Voter};
 use raft::replica::{
@@ -18,7 +17,6 @@ use raft::storage::{DataDir, LogIo, LogOptions, Preallocation, SnapshotOptions};
 use wal::sim_disk::{Fault, OperationKind, SimDisk};
 
 use super::random;
-use crate::inline::InlineStore;
 use crate::machine::observed::Machine;
 use crate::store::command::Command;
 use crate::store::{Action, Condition, FeatureLevel, Operation, Store, StoreLimits};
@@ -234,7 +232,7 @@ fn a_checkpoint_is_small_and_within_the_space_that_is_reserved_for_it() {
         for event in server.replica.take_snapshot_events() {
             let SnapshotEvent::Written { bytes, .. } = event else { panic!("{event:?}") };
             // The headers of the file take 2 KiB.
-            assert!(bytes - 2048 <= server.store().state_bytes_max().unwrap());
+            assert!(bytes - 2048 <= server.store().snapshot_space_bytes());
             assert!(bytes < 3100 + 60 * seed, "{bytes} bytes after {seed} values");
         }
     }
@@ -305,7 +303,7 @@ fn a_collection_on_a_full_disk_leaves_the_space_for_its_checkpoint() {
     }
     server.pass(100).unwrap();
     // The reserve is lost if a follower still needs the previous checkpoint and its files.
-    let needed = server.store().state_bytes_max().unwrap();
+    let needed = server.store().snapshot_space_bytes();
     drop(server);
     disk.disk().subdirectory("snapshots").unwrap().remove("next.writing").unwrap();
     disk.set_room(Some(disk.used() + needed * 3 / 4));
@@ -346,15 +344,6 @@ fn dead_values_leave_nothing_in_memory_below_the_feature_level() {
     (0..200).for_each(|seed| server.set(0, seed).and_then(|()| server.compact()).unwrap());
     let files = server.store().value_files().unwrap();
     assert!(files.incoming.lock().unwrap().len() + files.backlog.lock().unwrap().len() < 40);
-}
-
-#[test]
-fn a_plain_store_that_opens_a_checkpoint_has_its_values_inline() {
-    let disk = SimDisk::new();
-    drop(filled(&disk, 100));
-    let loaded =
-        open(&disk, "s1").unwrap().load(&log_options(), || Store::new(StoreLimits::default()));
-    assert_eq!(loaded.unwrap().machine.unwrap().get(&[1]).unwrap().value, value(1));
 }
 
 /// Damages the value of the key 0, and proposes a command that compares it.

@@ -2,7 +2,7 @@
 
 use futures_util::FutureExt;
 use kvstore::store::txn::TxnOutcome;
-use kvstore::store::{Action, Applied, FeatureLevel, LeaseId, Store, StoreLimits, Ttl, Work};
+use kvstore::store::{Action, FeatureLevel, LeaseId, Store, StoreLimits, Ttl, Work, WriteOutcome};
 use prost::{Message, Name};
 
 use super::*;
@@ -36,8 +36,8 @@ fn all_keys(limit: i64, keys_only: bool) -> RangeRequest {
 
 fn apply(store: &mut Store, request: &TxnRequest) -> TxnOutcome {
     let command = translate_txn(request, 128).unwrap().to_command();
-    match store.apply(store.applied() + 1, &command).unwrap() {
-        Applied::Txn(outcome) => outcome,
+    match store.execute(store.applied() + 1, &command).unwrap().unwrap() {
+        WriteOutcome::Txn(outcome) => outcome,
         other => panic!("{other:?}"),
     }
 }
@@ -46,8 +46,8 @@ fn apply(store: &mut Store, request: &TxnRequest) -> TxnOutcome {
 fn store(value_bytes: usize) -> Store {
     let mut store = Store::new(StoreLimits::default());
     let grant = Action::Grant(LeaseId::new(u64::MAX), Ttl(9.try_into().unwrap()));
-    store.apply(1, &Action::RaiseLevel(FeatureLevel::ETCD).to_bytes(None)).unwrap();
-    store.apply(2, &grant.to_bytes(None)).unwrap();
+    store.execute(1, &Action::RaiseLevel(FeatureLevel::ETCD).to_bytes(None)).unwrap().unwrap();
+    store.execute(2, &grant.to_bytes(None)).unwrap().unwrap();
     let sized = ["b", "c", "d"].map(|key| put(key, value_bytes, -1));
     apply(&mut store, &txn(sized.into_iter().chain([put("a", 0, 0)])));
     store

@@ -2,7 +2,6 @@
 
 use bytes::{Bytes, BytesMut};
 use proptest::prelude::*;
-use raft::StateMachine;
 
 use super::{Golden, every};
 use crate::inline::InlineStore;
@@ -112,7 +111,7 @@ fn new_store(level: FeatureLevel) -> Store {
 
 fn written(store: Store) -> Vec<u8> {
     let mut state = Vec::new();
-    <Store as StateMachine>::write(store, &mut state).unwrap();
+    store.write_snapshot(&mut state).unwrap();
     state
 }
 
@@ -151,7 +150,8 @@ pub(super) fn add(golden: &mut Golden) {
         if name == "reset-root" {
             golden.add("auth/snapshot", &written(store.clone()));
         }
-        store.apply(store.applied() + 1, &command).unwrap();
+        // Some of the changes are refused.
+        let _ = store.execute(store.applied() + 1, &command).unwrap();
     }
     let mut store = new_store(FeatureLevel::FENCES);
     let private = changes().into_iter().filter(|(name, _)| *name == "add-private-token");
@@ -176,7 +176,7 @@ proptest! {
             // An entry that cannot be decoded changes nothing.
             let _ = store.execute(store.applied() + 1, &command.into());
         }
-        let loaded = <Store as StateMachine>::restore(&mut &written(store.clone())[..]).unwrap();
+        let loaded = Store::from_snapshot(&mut &written(store.clone())[..]).unwrap();
         prop_assert_eq!(loaded.hash(), store.hash());
     }
 

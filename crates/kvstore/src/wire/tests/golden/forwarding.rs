@@ -2,11 +2,11 @@
 
 use bytes::{Bytes, BytesMut};
 use proptest::prelude::*;
-use raft::StateMachine;
 use raft::node::{Boot, Incarnation};
 
 use super::{Golden, every, units};
 use crate::forward;
+use crate::inline::InlineStore;
 use crate::service::{
     Attempt, Caller, Effect, ErrorKind, ForwardMessage, ForwardedOperation, MemberError,
     NumberedChange, Reservation, ReservedRole, ServiceError,
@@ -48,7 +48,7 @@ fn snapshot_after(command: &Extension) -> Vec<u8> {
     store.apply(1, &Action::RaiseLevel(FeatureLevel::ETCD).to_bytes(None)).unwrap();
     store.apply(2, &command.to_bytes(None)).unwrap();
     let mut state = Vec::new();
-    <Store as StateMachine>::write(store, &mut state).unwrap();
+    store.write_snapshot(&mut state).unwrap();
     state
 }
 

@@ -12,7 +12,6 @@ use crate::wire::query::*;
 use crate::wire::read_txn::ReadTxn;
 use crate::wire::request::{Consistency, Route};
 use bytes::BytesMut;
-use raft::StateMachine;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -281,8 +280,8 @@ fn state(golden: &mut Golden, level: FeatureLevel) {
         }
     }
     let mut state = Vec::new();
-    <Store as StateMachine>::write(store.clone(), &mut state).unwrap();
-    assert_eq!(<Store as StateMachine>::restore(&mut &state[..]).unwrap().hash(), store.hash());
+    store.write_snapshot(&mut state).unwrap();
+    assert_eq!(Store::from_snapshot(&mut &state[..]).unwrap().hash(), store.hash());
     golden.add(format!("level-{level}/snapshot"), &state);
 }
 
@@ -294,8 +293,8 @@ fn state_with_alarms(golden: &mut Golden) {
     for (index, kind) in [(2, AlarmKind::Corrupt), (3, AlarmKind::NoSpace)] {
         store.apply(index, &Extension::RaiseAlarm(Alarm { kind, ..ALARM }).to_bytes(None)).unwrap();
     }
-    <Store as StateMachine>::write(store.clone(), &mut state).unwrap();
-    let restored = <Store as StateMachine>::restore(&mut &state[..]).unwrap();
+    store.write_snapshot(&mut state).unwrap();
+    let restored = Store::from_snapshot(&mut &state[..]).unwrap();
     assert_eq!(restored.alarms(), store.alarms());
     golden.add("level-4/snapshot-with-alarms", &state);
 }
@@ -318,7 +317,7 @@ fn a_snapshot_preserves_every_supported_feature_level() {
     for level in (1..=FeatureLevel::SUPPORTED.0).map(FeatureLevel) {
         let (mut store, mut state) = (Store::new(StoreLimits::default()), Vec::new());
         store.apply(1, &Action::RaiseLevel(level).to_bytes(None)).unwrap();
-        <Store as StateMachine>::write(store, &mut state).unwrap();
-        assert_eq!(<Store as StateMachine>::restore(&mut &state[..]).unwrap().level(), level);
+        store.write_snapshot(&mut state).unwrap();
+        assert_eq!(Store::from_snapshot(&mut &state[..]).unwrap().level(), level);
     }
 }

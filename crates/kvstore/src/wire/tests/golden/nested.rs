@@ -1,8 +1,7 @@
 //! A nested transaction with every variant of its parts, and the state of a strict compaction.
 
-use raft::StateMachine;
-
 use super::Golden;
+use crate::inline::InlineStore;
 use crate::store::SetLease;
 use crate::store::nested::{Block, Condition, NestedTxn, SignedOperand, Step};
 use crate::store::txn::Relation;
@@ -36,8 +35,8 @@ pub(super) fn add_snapshot(golden: &mut Golden) {
     store.apply(1, &Action::RaiseLevel(FeatureLevel::ETCD).to_bytes(None)).unwrap();
     store.apply(2, &Extension::Compact(Revision(1)).to_bytes(None)).unwrap();
     let mut state = Vec::new();
-    <Store as StateMachine>::write(store, &mut state).unwrap();
-    let restored = <Store as StateMachine>::restore(&mut &state[..]).unwrap();
+    store.write_snapshot(&mut state).unwrap();
+    let restored = Store::from_snapshot(&mut &state[..]).unwrap();
     assert_eq!(restored.view().last_compaction(), Some(Revision(1)));
     golden.add("level-3/snapshot-after-empty-compaction".to_string(), &state);
 }
@@ -56,6 +55,6 @@ pub(super) fn add_snapshot_with_upload(golden: &mut Golden) {
         store.apply(index, command).unwrap();
     }
     let mut state = Vec::new();
-    <Store as StateMachine>::write(store, &mut state).unwrap();
+    store.write_snapshot(&mut state).unwrap();
     golden.add("level-4/snapshot-with-upload", &state);
 }

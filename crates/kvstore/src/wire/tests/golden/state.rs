@@ -8,7 +8,6 @@ use crate::store::{
     Condition, Operation, Outcome, Refusal, SessionId, SessionLimits, SessionTag, Store,
     StoreLimits,
 };
-use raft::StateMachine;
 use raft::node::{Configuration, Reservation, ReservedRole};
 
 const SESSION: SessionId = SessionId { start: 2, nonce: 0x5f2c };
@@ -97,8 +96,8 @@ pub(super) fn add(golden: &mut Golden) {
     golden.add("configuration/joint", &members.encode());
     // Its last record has a digest, in which the words of a refusal count too.
     let mut state = Vec::new();
-    <Store as StateMachine>::write(store(), &mut state).unwrap();
-    let restored = <Store as StateMachine>::restore(&mut &state[..]).unwrap();
+    store().write_snapshot(&mut state).unwrap();
+    let restored = Store::from_snapshot(&mut &state[..]).unwrap();
     assert_eq!(restored.hash(), store().hash());
     golden.add("snapshot/state", &state);
 }
