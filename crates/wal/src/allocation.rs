@@ -13,7 +13,6 @@ use rustix::fs::{SeekFrom, seek};
 use rustix::io::Errno;
 
 use crate::disk::{File, is_no_space, read_exact_at};
-use crate::real_disk::RealFile;
 use crate::segment::write_zeros;
 
 const BTRFS: u32 = 0x9123_683e;
@@ -58,10 +57,11 @@ fn lacks_fast_commit(file: &fs::File) -> io::Result<bool> {
 
 /// Durably takes the space of all holes and unwritten blocks, as far as there is space. A segment
 /// has holes if it is a copy, and unwritten blocks if it was created when they were safe.
-pub(crate) fn fill_holes(file: &RealFile) -> io::Result<()> {
-    let filled = match file_system(file.as_file()) {
+/// `raw` is the same file.
+pub(crate) fn fill_holes(file: &dyn File, raw: &fs::File) -> io::Result<()> {
+    let filled = match file_system(raw) {
         _ if file.can_preallocate() => file.allocate(file.len()?).and_then(|()| file.sync_all()),
-        Some(EXT4 | BTRFS) => write_holes(file),
+        Some(EXT4 | BTRFS) => write_holes(file, raw),
         // Others may store zeros as holes again, as ZFS does.
         _ => Ok(()),
     };
@@ -71,8 +71,8 @@ pub(crate) fn fill_holes(file: &RealFile) -> io::Result<()> {
     }
 }
 
-fn write_holes(file: &RealFile) -> io::Result<()> {
-    let mut holes = find_holes(file)?;
+fn write_holes(file: &dyn File, raw: &fs::File) -> io::Result<()> {
+    let mut holes = find_holes(file, raw)?;
     // A file system that reports a hole by mistake must not make the log erase its entries.
     holes.retain(|hole| reads_as_zeros(file, hole));
     if holes.is_empty() {
@@ -87,21 +87,21 @@ fn write_holes(file: &RealFile) -> io::Result<()> {
             result => result?,
         }
     }
-    if file_system(file.as_file()) == Some(EXT4) {
+    if file_system(raw) == Some(EXT4) {
         // Unlike `fsync`, this forces a full commit of the journal.
-        rustix::fs::syncfs(file.as_file())?;
+        rustix::fs::syncfs(raw)?;
     }
     file.sync_all()
 }
 
-fn find_holes(file: &RealFile) -> io::Result<Vec<Range<u64>>> {
+fn find_holes(file: &dyn File, raw: &fs::File) -> io::Result<Vec<Range<u64>>> {
     // An unwritten block counts as data while it is cached.
     file.drop_cache()?;
     let (len, mut end, mut holes) = (file.len()?, 0, Vec::new());
-    while let Ok(begin) = seek(file.as_file(), SeekFrom::Hole(end))
+    while let Ok(begin) = seek(raw, SeekFrom::Hole(end))
         && (end..len).contains(&begin)
     {
-        end = match seek(file.as_file(), SeekFrom::Data(begin)) {
+        end = match seek(raw, SeekFrom::Data(begin)) {
             Err(Errno::NXIO) => len,
             result => result?,
         };
@@ -113,7 +113,7 @@ fn find_holes(file: &RealFile) -> io::Result<Vec<Range<u64>>> {
     Ok(holes)
 }
 
-fn reads_as_zeros(file: &RealFile, range: &Range<u64>) -> bool {
+fn reads_as_zeros(file: &dyn File, range: &Range<u64>) -> bool {
     const PIECE_BYTES: usize = 64 << 10;
     let zeros = vec![0; PIECE_BYTES];
     let mut piece = zeros.clone();

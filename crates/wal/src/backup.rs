@@ -7,9 +7,9 @@ use thiserror::Error;
 
 use crate::disk::{Disk, File, read_exact_at, uninterrupted, write_all_at};
 use crate::error::{Failure, OpenError};
+use crate::exchange::Exchange;
 use crate::inspect::Inspector;
 use crate::inventory::sequences;
-use crate::salvage::exchange::Exchange;
 use crate::segment::segment_name;
 use crate::wal::LOCK_NAME;
 

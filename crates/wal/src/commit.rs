@@ -6,22 +6,21 @@
 //! batch. `commit` does all three in place. One flush is out at a time, so everything before a
 //! batch is durable when the batch is written, and its header may say so.
 
-use std::ops::Range;
 use std::sync::{Arc, Mutex, Weak};
 
 use crate::active::Active;
 use crate::batch::Before;
-use crate::batch_writer::{BatchTarget, BatchWriter};
-use crate::disk::{File, Lock, uninterrupted};
-use crate::entry::{Entry, Position, Ticket};
+use crate::batch_writer::BatchWriter;
+use crate::disk::Lock;
+use crate::entry::{Entry, Ticket};
 use crate::error::{Failure, WalError};
 use crate::file_cache::OPEN_FILES_MAX;
+use crate::flush::{FlushPlan, FlushStep, InFlight};
 use crate::index::Extents;
 use crate::options::Fsync;
 use crate::record::Row;
 use crate::segment::segment_name;
 use crate::staged::Staged;
-use crate::sync::locked;
 use crate::wal::{Wal, reading_view};
 
 /// Bytes on their way to the disk: run it, and bring it back with
@@ -45,86 +44,11 @@ pub struct FlushDone {
     lock: Weak<Lock>,
 }
 
-/// The steps of a flush and the buffer they write from, both reused by the next one.
-#[derive(Debug, Default)]
-pub(crate) struct FlushPlan {
-    buffer: Vec<u8>,
-    steps: Vec<FlushStep>,
-    needs_cache: bool,
-}
-
-#[derive(Debug)]
-enum FlushStep {
-    Write { target: BatchTarget, path: Arc<str>, bytes: Range<usize> },
-    Sync { file: Arc<dyn File>, path: Arc<str> },
-}
-
-/// A batch that is being written.
-#[derive(Debug)]
-pub(crate) struct InFlight {
-    staged: Staged,
-    offset: u64,
-    count: u64,
-    ticket: Ticket,
-    /// What is durable once it is written, lowered by every cut that is staged meanwhile.
-    pub(crate) durable: Position,
-    /// The last index that is in segments once it is written.
-    last: u64,
-    /// The oldest segment that it writes to, if only a seal.
-    pub(crate) first_sequence: u64,
-}
-
 impl Flush {
     /// Writes and syncs. It stops at the first failure: nothing is retried.
     pub fn run(self) -> FlushDone {
         let result = self.work.run(&self.writer);
         FlushDone { work: self.work, result, lock: Arc::downgrade(&self.lock) }
-    }
-}
-
-impl FlushPlan {
-    /// Plans to write what was encoded into the buffer since `begin`, and to sync it.
-    fn plan(&mut self, active: &mut Active, begin: usize, fsync: Fsync) {
-        let bytes = begin..self.buffer.len();
-        let target = BatchTarget {
-            file: Arc::clone(&active.file),
-            capacity: active.capacity,
-            offset: active.end,
-            fsync,
-            needs_cache: self.needs_cache,
-        };
-        let path = Arc::clone(&active.path);
-        self.steps.push(FlushStep::Write { target, path, bytes: bytes.clone() });
-        match fsync {
-            Fsync::Always => {
-                self.plan_sync(active);
-                active.advance(bytes.len(), Before::Synced);
-            }
-            Fsync::UnsafeNever => active.advance(bytes.len(), Before::Unsynced),
-        }
-    }
-
-    fn plan_sync(&mut self, active: &Active) {
-        let (file, path) = (Arc::clone(&active.file), Arc::clone(&active.path));
-        self.steps.push(FlushStep::Sync { file, path });
-    }
-
-    fn run(&self, writer: &Mutex<BatchWriter>) -> Result<(), Failure> {
-        for step in &self.steps {
-            match step {
-                FlushStep::Write { target, path, bytes } => {
-                    let bytes = self.buffer.get(bytes.clone()).unwrap_or_default();
-                    locked(writer)
-                        .append(target, bytes)
-                        .map_err(|error| Failure::new("write", path, error))?;
-                }
-                FlushStep::Sync { file, path } => {
-                    uninterrupted(|| file.sync_data())
-                        .map_err(|error| Failure::new("sync", path, error))?;
-                }
-            }
-        }
-        Ok(())
     }
 }
 

@@ -14,9 +14,10 @@ use crate::error::{Damage, OpenError};
 use crate::inspect::Inspector;
 use crate::inventory::take_inventory;
 use crate::record::{Boundary, EntryRow, Link, Row, Rows, Seal};
-use crate::scan::{Source, read_directory};
+use crate::scan::read_directory;
 use crate::search::search;
 use crate::segment::{SEGMENT_HEADER_BYTES, segment_name};
+use crate::source::Source;
 
 /// Something that a dump comes across.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -11,6 +11,7 @@ use crate::error::{Failure, ReadError};
 use crate::index::{Location, Walked};
 use crate::published::{Published, RESET, Replaced};
 use crate::reader::{SegmentReader, scan_extents};
+use crate::staged::Staged;
 use crate::wal::Wal;
 
 /// The most payload bytes that an iterator reads ahead, unless one entry is larger.
@@ -35,6 +36,34 @@ impl Wal {
     /// Returns a handle that reads durable entries on any thread, until this log is dropped.
     pub fn reader(&self) -> Reader {
         Reader { published: self.share() }
+    }
+
+    /// The state that is shared with readers. The first reader creates it.
+    fn share(&self) -> Arc<Published> {
+        Arc::clone(self.published.get_or_init(|| {
+            let published = Published::empty(self.path());
+            published.update(&self.segments, self.committed_start, None);
+            if let Some(failure) = &self.poison {
+                published.set_poison(failure);
+            }
+            Arc::new(published)
+        }))
+    }
+
+    /// Shows a completed commit to the readers, if there are any.
+    #[inline]
+    pub(crate) fn publish(&mut self, batch: &Staged) {
+        let Some(published) = self.published.get() else { return };
+        if Arc::strong_count(published) == 1 {
+            self.published.take();
+            return;
+        }
+        let truncated = batch.truncate.map(|keep| keep.index.saturating_add(1));
+        published.update(
+            &self.segments,
+            self.committed_start,
+            batch.reset.map(|_| RESET).or(truncated),
+        );
     }
 }
 

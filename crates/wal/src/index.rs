@@ -8,8 +8,8 @@ use std::sync::{Arc, Mutex, OnceLock};
 
 use crate::disk::File;
 use crate::error::{Damage, ReadError};
-use crate::scan::Source;
 use crate::segment::Seed;
+use crate::source::Source;
 
 /// A new reading point is noted when the current one lies this far back.
 const EXTENT_BYTES: u64 = 32 * 1024;

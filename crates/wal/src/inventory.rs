@@ -9,10 +9,11 @@ use crate::disk::{Disk, File, uninterrupted};
 use crate::error::{Damage, Failure, OpenError};
 use crate::options::LogId;
 use crate::record::{Link, Row};
-use crate::scan::{Source, read_control};
+use crate::scan::read_control;
 use crate::segment::{
     HeaderReading, SEGMENT_HEADER_BYTES, Seed, SegmentHeader, parse_segment_name, segment_name,
 };
+use crate::source::Source;
 
 /// The head of one segment file.
 #[derive(Debug)]

@@ -71,10 +71,10 @@
 //! 2. **File format.** `segment`, `record` and `batch` implement the format, which
 //!    `docs/internals/WAL_FORMAT.md` specifies byte by byte. `segment_state` is the state that
 //!    results from the records of a segment, and `terms` tracks their terms.
-//! 3. **Write path.** `staged`, `append`, `active`, `commit` and `batch_writer` write records.
-//!    `capacity` calculates how much fits, and `preallocate` creates new segments. [`Committer`]
-//!    commits on behalf of multiple threads. `durable` is its simple interface, and `inbox` queues
-//!    its futures.
+//! 3. **Write path.** `staged`, `append`, `active`, `commit`, `flush` and `batch_writer` write
+//!    records. `capacity` calculates how much fits, and `preallocate` creates new segments.
+//!    [`Committer`] commits on behalf of multiple threads. `durable` is its simple interface, and
+//!    `inbox` queues its futures.
 //! 4. **Read path.** `index` locates entries, `reader` reads them, and `file_cache` limits the
 //!    number of open files. Other threads read `entries` through the index that is `published`.
 //! 5. **Crash recovery.** `inventory` lists the files, `scan` finds the intact prefix of a segment,
@@ -106,9 +106,11 @@ mod durable;
 mod entries;
 mod entry;
 mod error;
+mod exchange;
 #[cfg(feature = "extract")]
 pub mod extract;
 mod file_cache;
+mod flush;
 mod inbox;
 mod index;
 mod inspect;
@@ -135,6 +137,7 @@ mod segment;
 mod segment_state;
 #[cfg(feature = "sim")]
 pub mod sim_disk;
+mod source;
 mod staged;
 mod sync;
 mod terms;

@@ -92,7 +92,7 @@ pub(crate) fn can_preallocate(_: &fs::File) -> bool {
 }
 
 #[cfg(not(target_os = "linux"))]
-pub(crate) fn fill_holes(_: &crate::real_disk::RealFile) -> io::Result<()> {
+pub(crate) fn fill_holes(_: &dyn crate::disk::File, _: &fs::File) -> io::Result<()> {
     Ok(())
 }
 

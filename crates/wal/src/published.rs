@@ -11,9 +11,7 @@ use std::time::Duration;
 
 use crate::error::Failure;
 use crate::index::{Location, Segment, Segments};
-use crate::staged::Staged;
 use crate::sync::locked;
-use crate::wal::Wal;
 
 /// The value of a [`Replaced`] mark when no entry was replaced.
 const NOTHING: u64 = u64::MAX;
@@ -63,7 +61,7 @@ struct View {
 }
 
 impl Published {
-    fn empty(path: String) -> Published {
+    pub(crate) fn empty(path: String) -> Published {
         Published {
             path,
             start: AtomicU64::new(0),
@@ -141,17 +139,17 @@ impl Published {
         }
     }
 
-    /// Publishes the last completed commit of `wal`, which replaced the entries from `replaced` on.
-    fn update(&self, wal: &Wal, replaced: Option<u64>) {
+    /// Publishes the last completed commit, which replaced the entries from `replaced` on.
+    pub(crate) fn update(&self, segments: &Segments, start: u64, replaced: Option<u64>) {
         self.change(|view| {
             if let Some(index) = replaced {
                 for mark in view.marks.iter().filter_map(Weak::upgrade) {
                     mark.0.fetch_min(index, Ordering::AcqRel);
                 }
             }
-            view.segments.follow(&wal.segments);
-            self.start.store(wal.committed_start, Ordering::Release);
-            self.last.store(wal.segments.last_index(), Ordering::Release);
+            view.segments.follow(segments);
+            self.start.store(start, Ordering::Release);
+            self.last.store(segments.last_index(), Ordering::Release);
         });
     }
 
@@ -167,31 +165,5 @@ impl Published {
             self.is_closed.store(true, Ordering::Release);
             view.segments = Segments::default();
         });
-    }
-}
-
-impl Wal {
-    /// The state that is shared with readers. The first reader creates it.
-    pub(crate) fn share(&self) -> Arc<Published> {
-        Arc::clone(self.published.get_or_init(|| {
-            let published = Published::empty(self.path());
-            published.update(self, None);
-            if let Some(failure) = &self.poison {
-                published.set_poison(failure);
-            }
-            Arc::new(published)
-        }))
-    }
-
-    /// Shows a completed commit to the readers, if there are any.
-    #[inline]
-    pub(crate) fn publish(&mut self, batch: &Staged) {
-        let Some(published) = self.published.get() else { return };
-        if Arc::strong_count(published) == 1 {
-            self.published.take();
-            return;
-        }
-        let truncated = batch.truncate.map(|keep| keep.index.saturating_add(1));
-        published.update(self, batch.reset.map(|_| RESET).or(truncated));
     }
 }

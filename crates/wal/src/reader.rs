@@ -13,8 +13,9 @@ use crate::entry::{Entry, Position};
 use crate::error::{Damage, Failure, ReadError};
 use crate::index::{Extents, Segment, Step};
 use crate::record::{Row, Rows};
-use crate::scan::{Begin, Broken, Depth, Scan, Source, Stop, scan};
+use crate::scan::{Begin, Broken, Depth, Scan, Stop, scan};
 use crate::segment::SEGMENT_HEADER_BYTES;
+use crate::source::Source;
 use crate::wal::Wal;
 
 /// The least and the most that is read from a segment at once. Entries share the memory of the

@@ -290,7 +290,7 @@ impl File for RealFile {
 
     fn unshare(&self) -> io::Result<()> {
         unshare(&self.file)?;
-        platform::fill_holes(self)
+        platform::fill_holes(self, &self.file)
     }
 
     fn open_direct(&self) -> io::Result<Box<dyn File>> {

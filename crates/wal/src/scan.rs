@@ -2,41 +2,16 @@
 //! proves. It judges nothing: whether a broken place is damage or a torn tail depends on what
 //! other segments prove, and is decided in `open::classify`.
 
-use std::sync::Arc;
-
 use crate::batch::{BATCH_HEADER_BYTES, BatchHeader, Before, batch_bytes, is_padding};
 use crate::checked_reader::CheckedReader;
-use crate::disk::File;
 use crate::entry::Position;
 use crate::error::{Damage, Failure};
 use crate::index::Extents;
 use crate::record::{Link, Row, Rows};
 use crate::search::search;
-use crate::segment::{SEGMENT_HEADER_BYTES, Seed};
+use crate::segment::SEGMENT_HEADER_BYTES;
 use crate::segment_state::SegmentState;
-
-/// A segment that can be read.
-#[derive(Clone, Debug)]
-pub(crate) struct Source {
-    pub(crate) sequence: u64,
-    pub(crate) file: Arc<dyn File>,
-    pub(crate) path: Arc<str>,
-    pub(crate) capacity: u64,
-    pub(crate) seed: Seed,
-}
-
-impl Source {
-    pub(crate) fn view<'w>(
-        &self,
-        reader: &'w mut CheckedReader,
-        offset: u64,
-        length: u64,
-    ) -> Result<&'w [u8], Failure> {
-        reader
-            .view(&self.file, self.capacity, offset, length)
-            .map_err(|error| Failure::new("read", &self.path, error).of_segment(self.sequence))
-    }
-}
+use crate::source::Source;
 
 /// How much of a segment is read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -10,8 +10,9 @@ use crate::entry::Position;
 use crate::error::{Failure, ReadError};
 use crate::file_cache::FileCache;
 use crate::reader::scan_to_end;
-use crate::scan::{Depth, Source};
+use crate::scan::Depth;
 use crate::segment::segment_name;
+use crate::source::Source;
 use crate::wal::Wal;
 
 /// One full segment to be read.

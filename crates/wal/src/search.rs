@@ -4,7 +4,7 @@
 use crate::batch::{ALIGNMENT, BATCH_HEADER_BYTES, BatchHeader, Before};
 use crate::checked_reader::CheckedReader;
 use crate::error::Failure;
-use crate::scan::Source;
+use crate::source::Source;
 
 /// What stands behind a place where no batch begins.
 #[derive(Clone, Debug, Default)]

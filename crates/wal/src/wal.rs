@@ -10,22 +10,20 @@ use std::sync::{Arc, Mutex, OnceLock};
 use crate::active::{Active, PreparedSegment};
 use crate::batch::{BatchContext, Before, encode_control};
 use crate::batch_writer::BatchWriter;
-use crate::commit::{FlushPlan, InFlight};
 use crate::disk::{Disk, File, Lock};
 use crate::entry::{Entry, Metadata, Position, Ticket};
-use crate::error::{CreateError, Failure, OpenError, WalError};
+use crate::error::{CreateError, Failure, WalError};
+use crate::exchange::is_under_way;
 use crate::file_cache::FileCache;
+use crate::flush::{FlushPlan, InFlight};
 use crate::index::{Extents, Segment, Segments};
 use crate::inventory::sequences;
-use crate::open::{OpenChecks, Recovery};
 use crate::options::{LogId, Options};
 use crate::preallocate::{CreateSegment, CreateSegmentError, Reservation};
 use crate::published::Published;
 use crate::record::{Boundary, Link, Row};
-use crate::salvage::exchange::is_under_way;
 use crate::segment::{
     SEGMENT_HEADER_BYTES, Seed, SegmentHeader, is_temporary_name, parse_segment_name, segment_name,
-    temporary_name,
 };
 use crate::segment_state::SegmentState;
 use crate::staged::Staged;
@@ -162,42 +160,6 @@ impl Wal {
         let mut segments = Segments::default();
         segments.push(reading_view(&active, Extents::default()));
         Ok(Wal::assemble(disk, options, log_id, lock, segments, active))
-    }
-
-    /// Opens the log in a directory and verifies all its payloads, or creates a log if the
-    /// directory is empty. The [`Recovery`] is `None` for a new log.
-    ///
-    /// After a crash during creation, the next call creates the log again. Damage is handled as in
-    /// [`open`](Wal::open): corrupt payloads and a torn last batch are reported in the `Recovery`,
-    /// and lost history is an error, as is another [`Options::log_id`]. A directory that contains
-    /// other files but no log fails with an [`OpenError::Io`] of the kind
-    /// [`DirectoryNotEmpty`](io::ErrorKind::DirectoryNotEmpty). These errors modify no file.
-    ///
-    /// A log whose segments were all deleted looks like an empty directory. Use `open` if you know
-    /// that the log must exist.
-    pub fn open_or_create(
-        disk: Arc<dyn Disk>,
-        options: Options,
-    ) -> Result<(Wal, Option<Recovery>), OpenError> {
-        let unlisted = |error| Failure::new("list", disk.path(""), error);
-        // In this order, a segment that another process is creating is never taken for foreign.
-        let foreign = foreign_name(&*disk).map_err(unlisted)?;
-        if !Wal::exists(&*disk).map_err(unlisted)? {
-            if let Some(name) = foreign {
-                let text = format!("the directory contains {name:?} but no log; use an empty one");
-                let error = io::Error::new(io::ErrorKind::DirectoryNotEmpty, text);
-                return Err(Failure::new("create a log in", disk.path(""), error).into());
-            }
-            match Wal::create(Arc::clone(&disk), options.clone()) {
-                Ok(wal) => return Ok((wal, None)),
-                Err(CreateError::Exists { .. }) => {}
-                Err(CreateError::Locked { path }) => return Err(OpenError::Locked { path }),
-                Err(CreateError::Options(error)) => return Err(error.into()),
-                Err(CreateError::Io(failure)) => return Err(failure.into()),
-            }
-        }
-        let (wal, recovery) = Wal::open(disk, options, OpenChecks::default())?;
-        Ok((wal, Some(recovery)))
     }
 
     /// Whether a directory holds a log, whole or not.
@@ -398,14 +360,6 @@ pub(crate) fn remove_temporaries(disk: &dyn Disk) -> Result<(), Failure> {
         disk.remove(name).map_err(|error| Failure::new("remove", disk.path(name), error))?;
     }
     Ok(())
-}
-
-/// A name in the directory that neither an interrupted [`Wal::create`] nor `mkfs` leaves behind.
-fn foreign_name(disk: &dyn Disk) -> io::Result<Option<String>> {
-    let expected = [LOCK_NAME, &temporary_name(1, 0), "lost+found"];
-    let mut names =
-        disk.list()?.into_iter().chain(disk.subdirectories()?).chain(disk.other_names()?);
-    Ok(names.find(|name| !expected.contains(&name.as_str())))
 }
 
 fn draw_log_id(disk: &dyn Disk) -> Result<LogId, Failure> {

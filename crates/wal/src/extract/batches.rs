@@ -4,7 +4,8 @@ use crate::batch::{BATCH_HEADER_BYTES, BatchHeader, batch_bytes};
 use crate::checked_reader::CheckedReader;
 use crate::error::Damage;
 use crate::record::{EntryRow, Link, Row, Rows};
-use crate::scan::{Broken, Source, read_directory};
+use crate::scan::{Broken, read_directory};
+use crate::source::Source;
 
 /// What a batch determines about the batch after it.
 #[derive(Clone, Copy, Debug)]

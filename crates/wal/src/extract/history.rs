@@ -15,8 +15,8 @@ use crate::extract::holes::{Hole, OpenHole, Region};
 use crate::extract::report::{Cause, Certainty, Gap, Missing, Readable, Report};
 use crate::open::read_segments::Location;
 use crate::record::{Boundary, Link, Row};
-use crate::scan::Source;
 use crate::segment::segment_name;
+use crate::source::Source;
 
 /// Consecutive entries in adjacent batches of one segment.
 #[derive(Debug)]

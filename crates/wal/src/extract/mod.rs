@@ -29,7 +29,8 @@ use crate::extract::history::{History, Span};
 use crate::extract::walk::walk;
 use crate::inspect::Inspector;
 use crate::inventory::{Head, take_inventory};
-use crate::scan::{Broken, Source};
+use crate::scan::Broken;
+use crate::source::Source;
 
 pub use report::{Cause, Certainty, Gap, Missing, Readable, Report};
 

@@ -12,8 +12,8 @@ use crate::error::Damage;
 use crate::extract::batches::{Batch, Predecessor, Shape};
 use crate::inventory::encode_link;
 use crate::record::{Fields, Row, Rows, put_u32, put_u64};
-use crate::scan::Source;
 use crate::segment::SEGMENT_HEADER_BYTES;
+use crate::source::Source;
 
 /// More than the largest directory row, which is a seal.
 const ROW_BYTES_MAX: u64 = 1024;

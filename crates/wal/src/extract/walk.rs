@@ -17,9 +17,9 @@ use crate::extract::rebuild::Rebuilder;
 use crate::extract::report::{Cause, Gap};
 use crate::inventory::Head;
 use crate::record::{Link, Row};
-use crate::scan::Source;
 use crate::search::{Found, next_header};
 use crate::segment::{SEGMENT_HEADER_BYTES, segment_name};
+use crate::source::Source;
 
 /// Passes all batches and all damaged regions to `history`.
 pub(super) fn walk(

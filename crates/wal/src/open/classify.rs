@@ -19,9 +19,10 @@ use crate::open::read_segments::{
     loss_up_to, unknown_loss,
 };
 use crate::options::LogId;
-use crate::scan::{Broken, Scan, Source, Stop};
+use crate::scan::{Broken, Scan, Stop};
 use crate::search::search;
 use crate::segment::SEGMENT_HEADER_BYTES;
+use crate::source::Source;
 
 /// The end of the log, where something stands that is not whole and that nothing proves durable.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -4,6 +4,7 @@ pub(crate) mod classify;
 pub(crate) mod read_segments;
 
 use std::collections::BTreeMap;
+use std::io;
 use std::sync::Arc;
 
 pub use self::classify::TornTail;
@@ -15,17 +16,17 @@ use crate::batch::Before;
 use crate::checked_reader::CheckedReader;
 use crate::disk::{Disk, File, Lock, uninterrupted, write_all_at};
 use crate::entry::Position;
-use crate::error::{Damage, Failure, LostRange, OpenError};
+use crate::error::{CreateError, Damage, Failure, LostRange, OpenError};
+use crate::exchange::is_under_way;
 use crate::file_cache::FileCache;
 use crate::index::{Extents, Segment, Segments};
 use crate::inventory::{Inventory, settle_medium, take_inventory};
 use crate::options::{LogId, Options};
 use crate::record::Boundary;
-use crate::salvage::exchange::is_under_way;
-use crate::scan::Source;
-use crate::segment::{segment_name, write_zeros};
+use crate::segment::{segment_name, temporary_name, write_zeros};
+use crate::source::Source;
 use crate::terms::TermRuns;
-use crate::wal::{Wal, reading_view, remove_temporaries, take_lock};
+use crate::wal::{LOCK_NAME, Wal, reading_view, remove_temporaries, take_lock};
 
 /// What opening a log found.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -61,6 +62,42 @@ impl Wal {
     /// whole. Nobody may be using it.
     pub fn identify(disk: Arc<dyn Disk>) -> Result<Option<LogId>, OpenError> {
         identify(&FileCache::new(disk), &mut CheckedReader::default())
+    }
+
+    /// Opens the log in a directory and verifies all its payloads, or creates a log if the
+    /// directory is empty. The [`Recovery`] is `None` for a new log.
+    ///
+    /// After a crash during creation, the next call creates the log again. Damage is handled as in
+    /// [`open`](Wal::open): corrupt payloads and a torn last batch are reported in the `Recovery`,
+    /// and lost history is an error, as is another [`Options::log_id`]. A directory that contains
+    /// other files but no log fails with an [`OpenError::Io`] of the kind
+    /// [`DirectoryNotEmpty`](io::ErrorKind::DirectoryNotEmpty). These errors modify no file.
+    ///
+    /// A log whose segments were all deleted looks like an empty directory. Use `open` if you know
+    /// that the log must exist.
+    pub fn open_or_create(
+        disk: Arc<dyn Disk>,
+        options: Options,
+    ) -> Result<(Wal, Option<Recovery>), OpenError> {
+        let unlisted = |error| Failure::new("list", disk.path(""), error);
+        // In this order, a segment that another process is creating is never taken for foreign.
+        let foreign = foreign_name(&*disk).map_err(unlisted)?;
+        if !Wal::exists(&*disk).map_err(unlisted)? {
+            if let Some(name) = foreign {
+                let text = format!("the directory contains {name:?} but no log; use an empty one");
+                let error = io::Error::new(io::ErrorKind::DirectoryNotEmpty, text);
+                return Err(Failure::new("create a log in", disk.path(""), error).into());
+            }
+            match Wal::create(Arc::clone(&disk), options.clone()) {
+                Ok(wal) => return Ok((wal, None)),
+                Err(CreateError::Exists { .. }) => {}
+                Err(CreateError::Locked { path }) => return Err(OpenError::Locked { path }),
+                Err(CreateError::Options(error)) => return Err(error.into()),
+                Err(CreateError::Io(failure)) => return Err(failure.into()),
+            }
+        }
+        let (wal, recovery) = Wal::open(disk, options, OpenChecks::default())?;
+        Ok((wal, Some(recovery)))
     }
 
     /// Opens an existing log; it never makes a new one.
@@ -99,6 +136,14 @@ impl Wal {
         wal.runs = runs;
         Ok((wal, recovery))
     }
+}
+
+/// A name in the directory that neither an interrupted [`Wal::create`] nor `mkfs` leaves behind.
+fn foreign_name(disk: &dyn Disk) -> io::Result<Option<String>> {
+    let expected = [LOCK_NAME, &temporary_name(1, 0), "lost+found"];
+    let mut names =
+        disk.list()?.into_iter().chain(disk.subdirectories()?).chain(disk.other_names()?);
+    Ok(names.find(|name| !expected.contains(&name.as_str())))
 }
 
 /// A log that is not the one which its owner knows is whole in itself, and says nothing of what

@@ -12,9 +12,10 @@ use crate::error::{Damage, LostRange, OpenError};
 use crate::inventory::{Head, Inventory, WholeLink, encode_link, take_inventory};
 use crate::options::LogId;
 use crate::record::{Boundary, Link, Row, Seal};
-use crate::scan::{Begin, Depth, Scan, Source, Stop, read_control, scan};
+use crate::scan::{Begin, Depth, Scan, Stop, read_control, scan};
 use crate::search::search;
 use crate::segment::{SEGMENT_HEADER_BYTES, segment_name};
+use crate::source::Source;
 
 /// What the caller of `open` wants checked.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

@@ -10,7 +10,6 @@
 //! that no log looks at. Until the exchange is written down the log is as it was. From then on it
 //! does not open before the exchange is finished, which running the salvage again does.
 
-pub(crate) mod exchange;
 mod overlay;
 mod report;
 mod truncate;
@@ -23,11 +22,11 @@ use crate::checked_reader::CheckedReader;
 use crate::disk::{Disk, uninterrupted};
 use crate::entry::Position;
 use crate::error::{Damage, Failure, IndexRange, OpenError};
+use crate::exchange::{Exchange, prepared_name};
 use crate::inspect::Inspector;
 use crate::inventory::settle_medium;
 use crate::open::read_segments::OpenChecks;
 use crate::open::{Examined, examine, put_in_order};
-use crate::salvage::exchange::{Exchange, prepared_name};
 use crate::salvage::overlay::OverlayDisk;
 use crate::salvage::report::ReadableEntries;
 use crate::salvage::truncate::Truncator;

@@ -14,10 +14,11 @@ use crate::open::read_segments::OpenChecks;
 use crate::open::{Examined, examine};
 use crate::options::SEGMENT_BYTES_MAX;
 use crate::salvage::overlay::OverlayDisk;
-use crate::scan::{Begin, Depth, Scan, Source, Stop, scan};
+use crate::scan::{Begin, Depth, Scan, Stop, scan};
 use crate::segment::{
     HeaderReading, SEGMENT_HEADER_BYTES, SegmentHeader, segment_name, write_segment, write_zeros,
 };
+use crate::source::Source;
 use crate::staged::Staged;
 
 /// Gives up parts of a log, round by round. The files below the overlay stay as they are.
