@@ -124,7 +124,7 @@ impl LeaseTimers {
     }
 
     /// The leases whose expiry is to be proposed, those too whose proposal has failed.
-    pub fn take_expired(&mut self, leases: &Leases) -> Vec<Grant> {
+    pub(crate) fn take_expired(&mut self, leases: &Leases) -> Vec<Grant> {
         let mut expired = Vec::new();
         if !self.expiring.is_empty() {
             expired.extend(std::mem::take(&mut self.expiring));
@@ -142,7 +142,7 @@ impl LeaseTimers {
 
     /// The checkpoint command to propose now, if one is due. Its outcome must be reported before
     /// the next one is returned.
-    pub fn take_checkpoint(&mut self, leases: &Leases) -> Option<LeaseCheckpoint> {
+    pub(crate) fn take_checkpoint(&mut self, leases: &Leases) -> Option<LeaseCheckpoint> {
         let (deadlines, margin) = (&self.deadlines, self.margin());
         let ttl_end = |grant| deadlines.get(&grant).map(|it| it.saturating_sub(margin));
         self.checkpoints.take_due(leases, self.clock, ttl_end)
@@ -150,24 +150,24 @@ impl LeaseTimers {
 
     /// Like [`take_checkpoint`](Self::take_checkpoint), but only with the resets that keep-alives
     /// wait for.
-    pub fn take_resets(&mut self, leases: &Leases) -> Option<LeaseCheckpoint> {
+    pub(crate) fn take_resets(&mut self, leases: &Leases) -> Option<LeaseCheckpoint> {
         self.checkpoints.take_resets(leases, self.clock)
     }
 
     /// The store has applied the last checkpoint command.
-    pub fn on_checkpoint_applied(&mut self) {
+    pub(crate) fn on_checkpoint_applied(&mut self) {
         self.checkpoints.on_applied();
     }
 
     /// The last checkpoint command did not enter the log.
-    pub fn on_checkpoint_refused(&mut self) {
+    pub(crate) fn on_checkpoint_refused(&mut self) {
         self.checkpoints.on_refused(self.clock, |grant| self.deadlines.contains_key(&grant));
     }
 
     /// The number of checkpoint commands that were applied or refused. When it changes, keep-alives
     /// that await a reset should be tried again.
     #[must_use]
-    pub fn checkpoints_ended(&self) -> u64 {
+    pub(crate) fn checkpoints_ended(&self) -> u64 {
         self.checkpoints.ended()
     }
 

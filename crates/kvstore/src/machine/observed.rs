@@ -115,12 +115,12 @@ impl Machine {
 
     /// Requests a copy of the store as of the entry `index`, in place of an earlier request. There
     /// is none if a later entry has been applied, or if a snapshot is installed first.
-    pub fn keep_image_at(&mut self, index: Index) {
+    pub(crate) fn keep_image_at(&mut self, index: Index) {
         self.observer.image_index = Some(index.0);
     }
 
     /// That copy, once its entry has been applied.
-    pub fn take_image(&mut self) -> Option<Box<Store>> {
+    pub(crate) fn take_image(&mut self) -> Option<Box<Store>> {
         self.observer.before_entry(&self.store);
         self.observer.image.take()
     }

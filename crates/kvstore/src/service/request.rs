@@ -252,7 +252,7 @@ impl Operation {
 
     /// The size of its command, or 0 if it is no write.
     #[must_use]
-    pub fn command_bytes(&self) -> u64 {
+    pub(crate) fn command_bytes(&self) -> u64 {
         if let Operation::Propose(proposal) = self { proposal.command().len() as u64 } else { 0 }
     }
 

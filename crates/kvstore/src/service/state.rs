@@ -139,7 +139,7 @@ impl<R: Requester> Service<R> {
 
     /// When this server last lost its leader.
     #[must_use]
-    pub fn leaderless_since(&self) -> Duration {
+    pub(crate) fn leaderless_since(&self) -> Duration {
         self.leaderless_since
     }
 

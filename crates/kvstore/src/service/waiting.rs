@@ -40,7 +40,7 @@ pub(super) enum Due {
 impl<R: Requester> Service<R> {
     /// Ends the waits that are over, and the requests whose deadline has passed. A server without a
     /// replica takes no turns, and must call this itself.
-    pub fn end_waits(&mut self, host: &mut impl Host, now: Duration) {
+    pub(crate) fn end_waits(&mut self, host: &mut impl Host, now: Duration) {
         self.admission.end_recheck(now);
         while let Some(&(revision, key)) = self.table.queues().revision.first()
             && (host.store().map(Store::revision).is_none_or(|current| current >= revision)
@@ -73,7 +73,7 @@ impl<R: Requester> Service<R> {
 
     /// When [`end_waits`](Self::end_waits) must be called at the latest.
     #[must_use]
-    pub fn next_deadline(&self) -> Option<Duration> {
+    pub(crate) fn next_deadline(&self) -> Option<Duration> {
         let timer = self.table.queues().timers.first().map(|(at, _)| *at);
         let scan = (!self.table.is_empty()).then_some(self.next_scan);
         [timer, scan, self.admission.recheck_at()].into_iter().flatten().min()
@@ -81,7 +81,7 @@ impl<R: Requester> Service<R> {
 
     /// Rejects new requests from now on, and ends those that only wait. The others continue, so
     /// that their clients learn the outcome.
-    pub fn begin_stop(&mut self, host: &mut impl Host) {
+    pub(crate) fn begin_stop(&mut self, host: &mut impl Host) {
         self.is_stopping = true;
         self.admission.queue.extract(|_| true);
         // The client of a forwarded lease request can retry it on another server at once.

@@ -56,7 +56,7 @@ impl ChangeCounts {
 impl Store {
     /// The changes that this store has applied.
     #[doc(hidden)]
-    pub fn change_counts(&self) -> &ChangeCounts {
+    pub(crate) fn change_counts(&self) -> &ChangeCounts {
         &self.keyspace.counts
     }
 }

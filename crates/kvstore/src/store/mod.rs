@@ -121,11 +121,9 @@ pub use select::{Selection, Selector, SortKey};
 #[cfg(feature = "service")]
 pub use snapshot::ImportedState;
 #[cfg(feature = "service")]
-pub(crate) use snapshot::References;
+pub use snapshot::{RECORD_BYTES_MAX, RestoreError, SnapshotSummary};
 #[cfg(feature = "service")]
-pub use snapshot::{
-    RECORD_BYTES_MAX, RestoreError, SnapshotCounter, SnapshotLoader, SnapshotSummary,
-};
+pub(crate) use snapshot::{References, SnapshotCounter, SnapshotLoader};
 #[cfg(feature = "service")]
 pub use state::{Store, StoreSize};
 #[cfg(feature = "service")]

@@ -142,7 +142,7 @@ impl WantedValues {
     }
 
     /// Returns the next version of the result, which is to have no value.
-    pub fn version_without_value(&mut self, record: &Record) -> KeyVersion {
+    pub(crate) fn version_without_value(&mut self, record: &Record) -> KeyVersion {
         self.next_position += 1;
         record.without_value().into()
     }
@@ -170,7 +170,7 @@ impl<T> Unloaded<T> {
     }
 
     /// The size of the keys and values that must be loaded.
-    pub fn stored_bytes(&self) -> u64 {
+    pub(crate) fn stored_bytes(&self) -> u64 {
         self.wanted.records.iter().map(|(_, record)| record.live_bytes()).sum()
     }
 

@@ -29,7 +29,7 @@ pub use self::fence::{FENCE_TEXT, README as FENCE_README, is_fenced};
 pub use self::listing::FENCE_LOG;
 use self::listing::{has_extension, has_name};
 use super::error::ServeError;
-use super::{check_restore_directory, etcd_data};
+use super::etcd_data;
 use crate::config::check_directory;
 
 const MEMBER: &str = "member";
@@ -135,6 +135,24 @@ pub fn finish_move(data: &Path) -> Result<Option<String>, ServeError> {
         }
         _ => failed(data, source),
     })
+}
+
+/// Checks that a snapshot can be restored into this directory, and changes nothing.
+///
+/// # Errors
+/// It is not empty or cannot be read, or a server would refuse its name.
+pub(super) fn check_restore_directory(directory: &Path) -> Result<(), ServeError> {
+    check_directory(directory)?;
+    // A later mount would hide the restored data.
+    super::mounts::refuse_unmounted(directory).map_err(|source| failed(directory, source))?;
+    let name = |item: io::Result<fs::DirEntry>| Ok(item?.file_name().to_string_lossy().into());
+    let names: io::Result<Vec<String>> =
+        fs::read_dir(directory).and_then(|items| items.map(name).collect());
+    match names {
+        Ok(names) => Ok(check_restore_target(&directory.display().to_string(), &names)?),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+        Err(source) => Err(failed(directory, source)),
+    }
 }
 
 fn failed(data: &Path, source: io::Error) -> ServeError {

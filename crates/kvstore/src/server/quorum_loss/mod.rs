@@ -29,8 +29,8 @@ pub use self::first_revision::{FirstRevision, FirstRevisionError, long_revision_
 pub use self::new_cluster::NewClusterError;
 use self::new_cluster::offline_log_options;
 pub use self::restore::{
-    ReservedAddress, RestorePlan, Restored, check_restore_directory, restore, restore_imported,
-    restore_member, restore_with_history,
+    ReservedAddress, RestorePlan, Restored, restore, restore_imported, restore_member,
+    restore_with_history,
 };
 use self::stopped::STATELESS;
 pub use self::stopped::StoppedMember;

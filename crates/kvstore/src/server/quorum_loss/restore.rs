@@ -1,6 +1,5 @@
 //! Creates a new cluster from a saved snapshot, or from the state of another store.
 
-use std::fs;
 use std::io::{self, Write};
 use std::path::Path;
 use std::sync::Arc;
@@ -8,16 +7,17 @@ use std::sync::Arc;
 use raft::bootstrap::{ClusterId, InitialCluster};
 use raft::node::{Incarnation, Index, Member, Reservation, ReservedRole, SnapshotPoint};
 use raft::storage::{
-    Disk, Gap, LogOptions, RestoreOptions, SnapshotFile, StreamedState, check_restore_target,
-    restore_loaded, restore_streamed,
+    Disk, Gap, LogOptions, RestoreOptions, SnapshotFile, StreamedState, restore_loaded,
+    restore_streamed,
 };
 
 use super::first_revision::FirstRevision;
 use super::new_cluster::{NewClusterError, offline_log_options};
-use crate::config::{Config, check_directory};
+use crate::config::Config;
 use crate::machine::observed::Machine;
 use crate::machine::{load_saved_store, write_imported};
 use crate::server::error::ServeError;
+use crate::server::layout::check_restore_directory;
 use crate::store::{FeatureLevel, ImportedState, KeyVersion, Revision, Store};
 use crate::value_files::ValueFiles;
 
@@ -53,25 +53,6 @@ pub struct Restored {
     pub gap: u64,
     /// How far its log index is above the saved one.
     pub index_gap: u64,
-}
-
-/// Checks that a snapshot can be restored into this directory, and changes nothing.
-///
-/// # Errors
-/// It is not empty or cannot be read, or a server would refuse its name.
-pub fn check_restore_directory(directory: &Path) -> Result<(), ServeError> {
-    check_directory(directory)?;
-    // A later mount would hide the restored data.
-    let unmounted = |source| ServeError::Data { path: directory.to_path_buf(), source };
-    crate::server::mounts::refuse_unmounted(directory).map_err(unmounted)?;
-    let name = |item: io::Result<fs::DirEntry>| Ok(item?.file_name().to_string_lossy().into());
-    let names: io::Result<Vec<String>> =
-        fs::read_dir(directory).and_then(|items| items.map(name).collect());
-    match names {
-        Ok(names) => Ok(check_restore_target(&directory.display().to_string(), &names)?),
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
-        Err(source) => Err(ServeError::Data { path: directory.to_path_buf(), source }),
-    }
 }
 
 /// Creates a cluster from a snapshot whose revision is `saved`, in an empty or missing directory.

@@ -75,7 +75,7 @@ enum AuthRecord {
 /// Goes through records and counts them: their order and their numbers must be right. It keeps
 /// nothing of what they say.
 #[derive(Debug, Default)]
-pub struct SnapshotCounter {
+pub(crate) struct SnapshotCounter {
     summary: Option<SnapshotSummary>,
     /// The kind of the last key, live or tombstone, and the key.
     last_key: (u8, Vec<u8>),
@@ -92,7 +92,7 @@ fn contradiction<T>(what: &'static str) -> Result<T, RestoreError> {
 
 impl SnapshotCounter {
     /// Takes the next record.
-    pub fn take(&mut self, record: &[u8]) -> Result<(), RestoreError> {
+    pub(crate) fn take(&mut self, record: &[u8]) -> Result<(), RestoreError> {
         self.read(record).map(|_| ())
     }
 
@@ -197,7 +197,7 @@ impl SnapshotCounter {
     }
 
     /// What there is, once the last record was taken.
-    pub fn finish(self) -> Result<SnapshotSummary, RestoreError> {
+    pub(crate) fn finish(self) -> Result<SnapshotSummary, RestoreError> {
         let summary = self.summary.filter(|_| self.is_complete);
         summary.ok_or(RestoreError::Contradiction("the end record is missing"))
     }
@@ -328,7 +328,7 @@ fn restore_auth(store: &mut Store, record: AuthRecord) {
 
 /// A store in the making, out of records.
 #[derive(Debug, Default)]
-pub struct SnapshotLoader {
+pub(crate) struct SnapshotLoader {
     counter: SnapshotCounter,
     /// None before the first record, and after one that was refused.
     store: Option<Store>,
@@ -349,7 +349,7 @@ impl SnapshotLoader {
     }
 
     /// Takes the next record. After one that was refused there is no store to be had.
-    pub fn take(&mut self, record: &[u8]) -> Result<(), RestoreError> {
+    pub(crate) fn take(&mut self, record: &[u8]) -> Result<(), RestoreError> {
         let taken = self.counter.read(record).and_then(|parsed| {
             self.note_value_size(&parsed);
             self.add(parsed)
@@ -467,7 +467,7 @@ impl SnapshotLoader {
     }
 
     /// The store, once its last record was taken.
-    pub fn finish(self) -> Result<Store, RestoreError> {
+    pub(crate) fn finish(self) -> Result<Store, RestoreError> {
         self.counter.finish()?;
         self.store.ok_or(RestoreError::Contradiction("a record was rejected"))
     }

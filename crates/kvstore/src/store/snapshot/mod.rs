@@ -86,7 +86,8 @@ use bytes::BytesMut;
 use serde::{Deserialize, Serialize};
 
 pub use self::import::ImportedState;
-pub use self::load::{SnapshotCounter, SnapshotLoader, SnapshotSummary};
+pub use self::load::SnapshotSummary;
+pub(crate) use self::load::{SnapshotCounter, SnapshotLoader};
 use super::digest::Coverage;
 use super::history::History;
 use super::record::{LoadedRecord, Record};
