@@ -1,5 +1,6 @@
 //! The order of the queue, and the window on a modelled cluster.
 
+use std::collections::VecDeque;
 use std::time::Duration;
 
 use proptest::collection::vec;
@@ -117,6 +118,24 @@ fn flood(window: &mut Window, now: &mut Duration, (base, rate): (u64, u64)) -> (
         last = (took_us / 1000, 1000.0 * bytes as f64 / (took_us * rate) as f64);
     }
     last
+}
+
+/// Callers in a closed loop, whose writes complete in many small groups.
+#[test]
+fn the_window_grows_to_what_a_long_link_holds() {
+    const LATENCY_MS: u64 = 100;
+    let (mut window, mut ends) = (Window::new(1 << 20..=32 << 20), VecDeque::new());
+    for ms in 0..12 * LATENCY_MS {
+        let now = Duration::from_millis(ms);
+        ends.retain(|end| *end > ms);
+        window.update(now, ends.len() as u64 * LARGE);
+        while ends.len() < 64.min(1 + ms as usize) && ends.len() as u64 * LARGE < window.bytes() {
+            window.on_admitted(LARGE);
+            ends.push_back(ends.back().map_or(0, |last| last + 1).max(ms + LATENCY_MS));
+        }
+        window.update(now, ends.len() as u64 * LARGE);
+    }
+    assert_eq!(ends.len(), 64, "{window:?}");
 }
 
 #[test]
