@@ -1,5 +1,7 @@
 //! A server that missed a great deal gets it all, while the others go on working.
 
+mod slow_links;
+
 use std::net::SocketAddrV4;
 use std::time::Duration;
 

@@ -20,6 +20,11 @@ pub enum Input {
     Message(Envelope),
     /// A message about a snapshot from another server.
     Snapshot(SnapshotEnvelope),
+    /// A part of a message from this server has arrived; see
+    /// [`Node::on_receiving`](crate::node::Node::on_receiving).
+    Receiving(Member),
+    /// The same for a message about a snapshot.
+    ReceivingSnapshot(Member),
     /// The connection over which snapshots came from this server is gone.
     SnapshotStreamLost(Member),
     /// A command to replicate.
@@ -210,6 +215,8 @@ impl<M: StateMachine> Driver<M> {
             match input {
                 Input::Message(envelope) => self.replica.step(envelope),
                 Input::Snapshot(envelope) => self.replica.step_snapshot(envelope),
+                Input::Receiving(from) => self.replica.on_receiving(from),
+                Input::ReceivingSnapshot(from) => self.replica.on_receiving_snapshot(from),
                 Input::SnapshotStreamLost(from) => self.replica.on_snapshot_stream_lost(from),
                 Input::Propose(token, command) => self.replica.propose(token, command),
                 Input::Read(id) => self.replica.read(id),

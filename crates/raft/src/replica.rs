@@ -249,6 +249,16 @@ impl<M: StateMachine> Replica<M> {
         self.node.on_restarted(member);
     }
 
+    /// A part of a message has arrived; see [`Node::on_receiving`].
+    pub fn on_receiving(&mut self, from: Member) {
+        self.node.on_receiving(from);
+    }
+
+    /// See [`Node::set_in_flight_bytes_max`].
+    pub fn set_in_flight_bytes_max(&mut self, bytes: u64) {
+        self.node.set_in_flight_bytes_max(bytes);
+    }
+
     /// A client of `follower` waits for what is committed; see [`Node::expedite_commit`].
     pub fn expedite_commit(&mut self, follower: Member) {
         self.node.expedite_commit(follower);

@@ -1,6 +1,6 @@
 //! A relay in front of a server. It can cut the connections that others make to it for snapshots,
-//! and those alone, and counts what they carry; and it can keep some servers away, while clients
-//! come through.
+//! and those alone, and counts what they carry; it can keep some servers away, while clients come
+//! through; and it can make the link from the other servers slow.
 
 use std::collections::BTreeSet;
 use std::io::{self, Read, Write};
@@ -8,6 +8,7 @@ use std::net::{Shutdown, SocketAddrV4, TcpStream};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread;
+use std::time::{Duration, Instant};
 
 use bytes::BytesMut;
 use kvstore::wire::frame::{self, HANDSHAKE_FRAME_BYTES_MAX, Message};
@@ -27,6 +28,7 @@ pub struct Proxy {
 struct Shared {
     state: Mutex<State>,
     snapshot_bytes: AtomicU64,
+    peer_bytes: AtomicU64,
 }
 
 #[derive(Debug, Default)]
@@ -34,6 +36,8 @@ struct State {
     open: Vec<Relayed>,
     /// Servers that do not come through.
     kept_away: BTreeSet<String>,
+    /// The bytes per second that the other servers share, and until when they have used them.
+    bandwidth: Option<(u32, Instant)>,
 }
 
 /// A connection that is open, or was.
@@ -64,6 +68,16 @@ impl Caller {
 impl Shared {
     fn state(&self) -> MutexGuard<'_, State> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Counts bytes of another server, and waits until the link has carried them.
+    fn carry(&self, bytes: u32) {
+        self.peer_bytes.fetch_add(bytes.into(), Ordering::Relaxed);
+        let until = self.state().bandwidth.as_mut().map(|(rate, until)| {
+            *until = Instant::now().max(*until) + Duration::from_secs(bytes.into()) / *rate;
+            *until
+        });
+        until.into_iter().for_each(|at| thread::sleep(at.duration_since(Instant::now())));
     }
 }
 
@@ -108,6 +122,16 @@ impl Proxy {
         self.shared.snapshot_bytes.load(Ordering::Relaxed)
     }
 
+    /// Limits the bytes per second that reach the server from all other servers together.
+    pub fn limit_bandwidth(&self, bytes_per_second: u32) {
+        self.shared.state().bandwidth = Some((bytes_per_second, Instant::now()));
+    }
+
+    /// How much the other servers have sent to the server, on all connections.
+    pub fn peer_bytes(&self) -> u64 {
+        self.shared.peer_bytes.load(Ordering::Relaxed)
+    }
+
     /// From here on these servers, and no others, do not come through.
     pub(super) fn keep_away(&self, servers: BTreeSet<String>) {
         let mut state = self.shared.state();
@@ -130,7 +154,7 @@ fn relay(mut client: TcpStream, server: SocketAddrV4, shared: &Arc<Shared>) -> i
     upstream.set_nodelay(true)?;
     let ends = [client.try_clone()?, upstream.try_clone()?];
     let (to_client, from_server) = (client.try_clone()?, upstream.try_clone()?);
-    let counts = matches!(from, Caller::Snapshots(_));
+    let (counts, is_peer) = (matches!(from, Caller::Snapshots(_)), from.server().is_some());
     {
         let mut state = shared.state();
         if from.server().is_some_and(|id| state.kept_away.contains(id)) {
@@ -142,7 +166,10 @@ fn relay(mut client: TcpStream, server: SocketAddrV4, shared: &Arc<Shared>) -> i
     let down = thread::spawn(move || copy(from_server, to_client, |_| ()));
     copy(client, upstream, |bytes| {
         if counts {
-            shared.snapshot_bytes.fetch_add(bytes, Ordering::Relaxed);
+            shared.snapshot_bytes.fetch_add(bytes.into(), Ordering::Relaxed);
+        }
+        if is_peer {
+            shared.carry(bytes);
         }
     });
     let _ = down.join();
@@ -167,10 +194,10 @@ fn introduction(client: &mut TcpStream) -> io::Result<(Vec<u8>, Caller)> {
     Ok((first, from))
 }
 
-fn copy(mut from: TcpStream, mut to: TcpStream, count: impl Fn(u64)) {
-    let mut buffer = vec![0; 64 << 10];
+fn copy(mut from: TcpStream, mut to: TcpStream, count: impl Fn(u32)) {
+    let mut buffer = vec![0; 32 << 10];
     while let Ok(read @ 1..) = from.read(&mut buffer) {
-        count(read as u64);
+        count(u32::try_from(read).expect("the buffer is small"));
         if to.write_all(&buffer[..read]).is_err() {
             break;
         }

@@ -117,7 +117,7 @@ impl Settings<'_> {
         let (shortest, longest) = (Time(*election.start()), Time(*election.end()));
         self.add("raft.election", format!("{shortest}..{longest}"));
         self.add("raft.snapshot_every", Size(raft.snapshot_every_bytes));
-        self.add("raft.snapshot_rate", Size(raft.snapshot_rate_bytes));
+        self.add_optional("raft.snapshot_rate", raft.snapshot_rate_bytes.map(Size));
         self.add("raft.fsync", if raft.fsync == Fsync::Always { "always" } else { "unsafe-never" });
         self.add("wal.segment", Size(wal.segment_bytes));
         self.add("wal.disk", wal.mode.name());

@@ -20,7 +20,7 @@
 //! heartbeat = "50ms"
 //! election = "500ms..1s"
 //! snapshot_every = "64MiB"
-//! snapshot_rate = "20MiB"
+//! # snapshot_rate = "20MiB"
 //! fsync = "always"
 //!
 //! [wal]
@@ -203,8 +203,9 @@ pub struct RaftConfig {
     /// A snapshot is written when the log has grown by so many bytes since the last one. A large
     /// store or history extends the interval.
     pub snapshot_every_bytes: u64,
-    /// How many bytes of snapshots are sent in a second, to all servers together.
-    pub snapshot_rate_bytes: u64,
+    /// The most bytes of snapshots that are sent in a second, to all servers together. Without a
+    /// limit, the rate follows only the commit latency.
+    pub snapshot_rate_bytes: Option<u64>,
     /// Whether acknowledged means durable.
     pub fsync: Fsync,
 }
@@ -477,7 +478,7 @@ impl Default for RaftConfig {
             heartbeat: Duration::from_millis(50),
             election: Duration::from_millis(500)..=Duration::from_secs(1),
             snapshot_every_bytes: 64 * units::MEBIBYTE,
-            snapshot_rate_bytes: 20 * units::MEBIBYTE,
+            snapshot_rate_bytes: None,
             fsync: Fsync::Always,
         }
     }

@@ -285,7 +285,7 @@ fn raft_config(raft: &Table<'_>) -> Result<RaftConfig, ConfigError> {
         heartbeat,
         election,
         snapshot_every_bytes: every.unwrap_or(defaults.snapshot_every_bytes),
-        snapshot_rate_bytes: rate.unwrap_or(defaults.snapshot_rate_bytes),
+        snapshot_rate_bytes: rate,
         fsync,
     })
 }

@@ -101,7 +101,7 @@ connections = 10_000
     assert_eq!(config.raft.heartbeat, Duration::from_millis(100));
     assert_eq!(config.raft.election, Duration::from_secs(1)..=Duration::from_secs(2));
     assert_eq!(config.raft.snapshot_every_bytes, 8 << 20);
-    assert_eq!(config.raft.snapshot_rate_bytes, 100 << 20);
+    assert_eq!(config.raft.snapshot_rate_bytes, Some(100 << 20));
     assert_eq!(config.raft.fsync, Fsync::UnsafeNever);
     assert_eq!((config.wal.segment_bytes, config.wal.mode), (1 << 20, WalMode::Thread));
     let command =

@@ -128,6 +128,9 @@ impl EventLoop {
         for (from, message) in server.inbox.take_forwarded() {
             self.service.on_forward_message(server, now, from, message);
         }
+        while let Some(member) = server.inbox.pop_connected() {
+            self.service.on_connected(server, now, member);
+        }
         self.service.before_turn(server, now);
         server.peers.flush_forwarded();
         self.deliver(server, now);

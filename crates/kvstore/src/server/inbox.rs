@@ -14,6 +14,8 @@ pub(super) struct Inbox {
     inputs: Vec<Input>,
     /// Messages for the service from verified peers.
     forwarded: Vec<(Member, ForwardMessage)>,
+    /// The members with which a connection has been opened.
+    connected: Vec<Member>,
     /// The replica has something to do although there is no input.
     requires_turn: bool,
     wake: Arc<Notify>,
@@ -22,7 +24,8 @@ pub(super) struct Inbox {
 impl Inbox {
     /// An inbox whose event loop waits for `wake`.
     pub(super) fn new(wake: Arc<Notify>) -> Self {
-        Self { inputs: Vec::new(), forwarded: Vec::new(), requires_turn: false, wake }
+        let (inputs, forwarded, connected) = Default::default();
+        Self { inputs, forwarded, connected, requires_turn: false, wake }
     }
 
     /// Adds something for the next turn. The loop is not woken for it: a task that adds much does
@@ -37,6 +40,14 @@ impl Inbox {
 
     pub(super) fn take_forwarded(&mut self) -> Vec<(Member, ForwardMessage)> {
         std::mem::take(&mut self.forwarded)
+    }
+
+    pub(super) fn push_connected(&mut self, member: Member) {
+        self.connected.push(member);
+    }
+
+    pub(super) fn pop_connected(&mut self) -> Option<Member> {
+        self.connected.pop()
     }
 
     /// Makes the inbox count as not empty until it is drained.

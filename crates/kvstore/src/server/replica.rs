@@ -16,6 +16,7 @@ use super::unapplied_auth::UnappliedAuth;
 use crate::comparison::Comparison;
 use crate::service::Machine;
 use crate::service::ServiceError;
+use crate::store::FeatureLevel;
 
 /// What runs from the moment at which a server belongs to a cluster.
 pub(super) struct RunningReplica {
@@ -26,6 +27,9 @@ pub(super) struct RunningReplica {
     cluster_id: [u8; 16],
     /// What was known to be committed when this server started: what its snapshot covers.
     commit_at_start: Index,
+    /// The limit for one follower from feature level 6 on. A server of an earlier release reports a
+    /// full disk if it gets more than a batch of its log has room for.
+    in_flight_bytes_max: u64,
     unapplied_auth: UnappliedAuth,
     comparison: Comparison,
     /// Keeps the directory locked.
@@ -50,10 +54,10 @@ impl RunningReplica {
         config.election_ticks_max = ticks(raft.election.end());
         config.snapshot_every_bytes = raft.snapshot_every_bytes;
         config.tail_bytes = config.tail_bytes.min(config.snapshot_every_bytes / 4);
-        // What one message, and one follower's share of a batch, may bring must fit the log.
         let wal = &settings.log.wal;
         config.command_bytes_max = wal.record_bytes_max;
-        config.in_flight_bytes_max = config.in_flight_bytes_max.min(wal.batch_bytes_max / 2);
+        let in_flight_bytes_max = config.in_flight_bytes_max;
+        config.in_flight_bytes_max = in_flight_bytes_max.min(wal.batch_bytes_max / 2);
         let seed = getrandom::u64()?;
         let mut replica = Replica::new(config, recovered, seed)?;
         replica.enable_reclaim(reclaim_options(settings, seed));
@@ -73,6 +77,7 @@ impl RunningReplica {
         let driver = Driver::new(replica, settings.tick, clock);
         Ok(Self {
             driver,
+            in_flight_bytes_max,
             initial_cluster,
             cluster_id,
             commit_at_start,
@@ -149,7 +154,11 @@ impl RunningReplica {
     }
 
     pub(super) fn after_turn(&mut self) {
-        self.unapplied_auth.observe(self.driver.replica());
+        let replica = self.driver.replica_mut();
+        self.unapplied_auth.observe(replica);
+        if replica.machine().is_some_and(|it| it.store().level() >= FeatureLevel::FENCES) {
+            replica.set_in_flight_bytes_max(self.in_flight_bytes_max);
+        }
     }
 
     /// Closes the log, and then unlocks the directory.

@@ -325,7 +325,8 @@ fn warnings(launch: &Launch, odd_name: Option<String>) -> Vec<(&'static str, Str
 
 /// How snapshots are written and sent, at the pace that is asked for.
 fn snapshot_options(raft: &RaftConfig) -> SnapshotOptions {
-    let bytes = u128::from(raft.snapshot_rate_bytes) * raft.heartbeat.as_nanos() / 1_000_000_000;
+    let Some(rate) = raft.snapshot_rate_bytes else { return SnapshotOptions::default() };
+    let bytes = u128::from(rate) * raft.heartbeat.as_nanos() / 1_000_000_000;
     let bytes_per_heartbeat = u64::try_from(bytes).unwrap_or(u64::MAX).max(1);
     SnapshotOptions { bytes_per_heartbeat, ..SnapshotOptions::default() }
 }

@@ -4,11 +4,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use raft::node::{Event, Index, ProposeError, ReadId, StepDown, TransferError};
+use raft::node::{Event, Index, Member, ProposeError, ReadId, StepDown, TransferError};
 use raft::replica::{Completion, Token};
 
 use super::error::{Effect, ErrorKind, ServiceError};
-use super::host::Host;
+use super::host::{Host, current_leader};
 use super::proposal::Proposal;
 use super::request::Requester;
 use super::response::{ResponseBody, TxnResults};
@@ -104,13 +104,26 @@ impl<R: Requester> Service<R> {
             self.outage = self.outage.next();
         }
         if before.is_some_and(|before| (before.leader, before.term) != (after.leader, after.term)) {
-            let is_sent = |it: &Pending<R>| matches!(it.stage(), Stage::AwaitsResult { .. });
-            for key in self.table.keys_where(|it| is_sent(it) && it.may_be_retried()) {
-                self.resume(host, now, key);
-            }
+            self.retry_sent(host, now);
             self.publisher.on_leadership_changed();
+            self.admission.window.reset();
         }
         true
+    }
+
+    /// A connection to or from this member has been opened. If the member leads, attempts or their
+    /// responses may have been lost with an earlier connection.
+    pub fn on_connected(&mut self, host: &mut impl Host, now: Duration, member: Member) {
+        if host.node().and_then(current_leader) == Some(member) {
+            self.retry_sent(host, now);
+        }
+    }
+
+    fn retry_sent(&mut self, host: &mut impl Host, now: Duration) {
+        let is_sent = |it: &Pending<R>| matches!(it.stage(), Stage::AwaitsResult { .. });
+        for key in self.table.keys_where(|it| is_sent(it) && it.may_be_retried()) {
+            self.resume(host, now, key);
+        }
     }
 
     #[inline]

@@ -115,6 +115,12 @@ impl BufferedSocket {
         self.socket.peer_addr()
     }
 
+    /// The socket itself, to set its options.
+    #[cfg(feature = "server")]
+    pub(crate) fn stream(&self) -> &TcpStream {
+        &self.socket
+    }
+
     fn end_tls(&self) {
         if let Some(tls) = &self.tls {
             tls.borrow_mut().end_writing(&self.socket);

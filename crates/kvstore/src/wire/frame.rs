@@ -295,6 +295,12 @@ fn make_room_for_long_frame(input: &mut BytesMut, missing: usize) {
     }
 }
 
+/// The kind of the first frame, which need not be complete and has not been verified.
+#[cfg(feature = "server")]
+pub(crate) fn kind_of(input: &[u8]) -> Option<Kind> {
+    input.get(8).copied().map(Kind)
+}
+
 /// Takes the first frame off `input`. `None` means that the rest of it has not arrived yet.
 ///
 /// The length is checked against the limit as soon as its four bytes are there, and nothing is

@@ -20,7 +20,10 @@ pub struct Config {
     pub command_bytes_max: u64,
     /// Entries in one message, in bytes.
     pub message_bytes_max: u64,
-    /// Entries sent to one follower and not yet acknowledged, in bytes.
+    /// Entries sent to one follower and not yet acknowledged, in bytes. The limit starts here, and
+    /// grows by what the follower has acknowledged in the last election timeout.
+    pub in_flight_bytes_min: u64,
+    /// The most to which that limit grows. It takes precedence over the minimum.
     pub in_flight_bytes_max: u64,
     /// The same for all followers together. Each may have one message under way all the same, so
     /// that those who take nothing cannot hold up those who do.
@@ -63,8 +66,9 @@ impl Config {
             election_ticks_max: 20 * Self::TICKS_PER_HEARTBEAT,
             command_bytes_max: 2 << 20,
             message_bytes_max: 1 << 20,
-            in_flight_bytes_max: 8 << 20,
-            in_flight_total_bytes_max: 32 << 20,
+            in_flight_bytes_min: 2 << 20,
+            in_flight_bytes_max: 28 << 20,
+            in_flight_total_bytes_max: 56 << 20,
             uncommitted_bytes_max: 64 << 20,
             apply_bytes_max: 4 << 20,
             snapshot_every_bytes: 64 << 20,

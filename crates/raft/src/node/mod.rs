@@ -389,6 +389,7 @@ impl Node {
 
     /// Takes everything that the node wants done.
     pub fn drain(&mut self) -> Actions {
+        self.resume_appends();
         self.begin_read_batch();
         self.send_read_index();
         self.request_repairs();

@@ -199,5 +199,6 @@ fn follower_of_nobody() -> Follower {
         blocker_reported: false,
         timer: ElectionTimer { elapsed: 0, timeout: SINGLETON_ELECTION_TICKS, fast_retry_ticks: 0 },
         reads: FollowerReads::default(),
+        postponed: Default::default(),
     }
 }

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, VecDeque};
 use super::election::Transfer;
 use super::membership::Reconfiguration;
 use super::read_index::{FollowerReads, PendingReads};
-use super::replication::Progress;
+use super::replication::{PostponedAppends, Progress};
 use super::types::{Index, Member, Term};
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -37,6 +37,7 @@ pub(super) struct Follower {
     pub(super) blocker_reported: bool,
     pub(super) timer: ElectionTimer,
     pub(super) reads: FollowerReads,
+    pub(super) postponed: PostponedAppends,
 }
 
 /// Whether a follower lacks committed entries, by the commit index that its leader has sent.

@@ -10,8 +10,8 @@ use super::purge::Purge;
 use super::reclaim::Reclaim;
 use super::snapshot_event::SnapshotEvent;
 use super::snapshot_transfer::{
-    ChunkToRead, Receiver, ReceiverAction, SendRate, Sender, SendingStatus, SnapshotEnvelope,
-    SnapshotMessage,
+    ChunkToRead, LogState, Receiver, ReceiverAction, SendRate, Sender, SendingStatus,
+    SnapshotEnvelope, SnapshotMessage,
 };
 use super::space::SpaceMonitor;
 use super::{Carried, Completion, Replica, Transport};
@@ -191,8 +191,15 @@ impl<M: StateMachine> Replica<M> {
         self.snapshots.sender.forget(other);
     }
 
+    /// A part of a message about a snapshot has arrived.
+    pub fn on_receiving_snapshot(&mut self, from: Member) {
+        self.node.on_receiving(from);
+        self.snapshots.receiver.on_receiving(from);
+    }
+
     pub(super) fn tick_snapshots(&mut self) {
-        self.snapshots.sender.tick();
+        let (last, commit) = (self.node.last().index, self.node.commit());
+        self.snapshots.sender.tick(LogState { last, commit, bytes: self.log.written_bytes });
         self.snapshots.receiver.tick();
         // A new leader may have sent the entries instead. The transfer would never finish, and
         // until it timed out this server would report that it is far behind.
@@ -526,74 +533,4 @@ const RETRY_TICKS: u32 = 1000;
 const MESSAGES_MAX: usize = 16;
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::node::{Index, Position, Term};
-    use crate::state_machine::Undecodable;
-    use crate::storage::SnapshotOptions;
-    use std::sync::Arc;
-    use wal::sim_disk::SimDisk;
-
-    struct Nothing;
-
-    impl StateMachine for Nothing {
-        type Reply = ();
-        type Image = ();
-
-        fn apply(&mut self, _: Index, _: &bytes::Bytes) -> Result<(), Undecodable> {
-            Ok(())
-        }
-
-        fn advance(&mut self, _: Index) {}
-
-        fn applied(&self) -> Index {
-            Index(0)
-        }
-
-        fn image(&self) {}
-
-        fn write((): (), _: &mut dyn io::Write) -> io::Result<()> {
-            Ok(())
-        }
-
-        fn restore(_: &mut dyn io::Read) -> io::Result<Self> {
-            Ok(Nothing)
-        }
-    }
-
-    fn snapshots() -> (Snapshots<Nothing>, SnapshotId) {
-        let disk = SimDisk::new().disk();
-        let lock = Arc::new(disk.lock("LOCK").unwrap());
-        let store = SnapshotStore::new(disk, lock, SnapshotOptions::default());
-        let position = Position { index: Index(8), term: Term(1) };
-        (Snapshots::new(store, 10), SnapshotId { position, bytes: 1, hash: [0; 16] })
-    }
-
-    #[test]
-    fn a_snapshot_that_is_said_to_be_damaged_is_read_once_at_a_time() {
-        let (mut snapshots, snapshot) = snapshots();
-        let other = SnapshotId { bytes: 2, ..snapshot };
-        for _ in 0..3 {
-            snapshots.check(snapshot);
-            snapshots.check(other);
-        }
-        assert_eq!(snapshots.jobs.len(), 2);
-        snapshots.checking.remove(&snapshot);
-        snapshots.check(snapshot);
-        assert_eq!(snapshots.jobs.len(), 3, "it may be damaged by now");
-    }
-
-    #[test]
-    fn a_snapshot_that_is_received_again_is_not_overtaken_by_the_discard_of_the_first_time() {
-        let (mut snapshots, snapshot) = snapshots();
-        snapshots.jobs.push_back(JobKind::Discard(snapshot));
-        snapshots.jobs.push_back(JobKind::BeginReceiving(snapshot));
-        snapshots.jobs.push_back(JobKind::FinishReceiving(snapshot));
-        let discard = snapshots.take_job().expect("nothing is before it");
-        assert!(snapshots.take_job().is_some(), "to receive needs not wait");
-        assert!(snapshots.take_job().is_none(), "the discard may still come");
-        assert!(matches!(discard.run().result, JobResult::Discarded));
-        snapshots.discarding -= 1;
-        assert!(snapshots.take_job().is_some());
-    }
-}
+mod tests;

@@ -131,7 +131,8 @@ pub struct SnapshotOptions {
     pub window_bytes: u64,
     /// How much is sent in one message.
     pub chunk_bytes_max: u64,
-    /// How much is sent in the time of one heartbeat, to all followers together.
+    /// The most that is sent per heartbeat, to all followers together. Below that, the rate follows
+    /// the commit latency.
     pub bytes_per_heartbeat: u64,
 }
 
@@ -140,9 +141,9 @@ impl Default for SnapshotOptions {
         Self {
             block_bytes: 64 << 10,
             piece_bytes_max: 256 << 10,
-            window_bytes: 8 << 20,
+            window_bytes: 24 << 20,
             chunk_bytes_max: 256 << 10,
-            bytes_per_heartbeat: 1 << 20,
+            bytes_per_heartbeat: u64::MAX,
         }
     }
 }

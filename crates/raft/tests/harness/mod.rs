@@ -11,6 +11,7 @@
 //! settle                      delivers until nothing is in flight
 //! drop 2->1 / duplicate 2->1  what is in flight on that path
 //! delay 2->1 / arrive         what is in flight on that path comes only then
+//! receiving 2->1              a part of a message arrives on that path
 //! hold 2->1 / release 2->1    that path delays everything / no more
 //! partition 3 / partition 1 2 | 3 / heal
 //! propose 1 a=1 b=2           one batch
@@ -169,6 +170,11 @@ impl Cluster {
                 let again: Vec<Envelope> =
                     self.flight.iter().filter(|it| path_of(it) == path).cloned().collect();
                 self.flight.extend(again);
+            }
+            "receiving" => {
+                let (from, to) = path(arguments.first())?;
+                let from = self.server(from)?.member();
+                self.server(to)?.node()?.on_receiving(from);
             }
             "delay" => self.delay(path(arguments.first())?),
             "arrive" => self.flight.append(&mut self.delayed),

@@ -25,7 +25,7 @@ use crate::server::taken_id::check_id_is_free;
 use crate::server::warnings::PeerWarning;
 use crate::store::FeatureLevel;
 use crate::transport::buffered_socket::{BufferedSocket, Reading};
-use crate::wire::frame::{self, FRAME_BYTES_MAX};
+use crate::wire::frame::{self, FRAME_BYTES_MAX, Kind};
 use crate::wire::handshake::{PeerHello, Refused, RefusedReason};
 use crate::wire::peer::{self, PeerMessage, Recipient};
 use crate::wire::{DecodeError, digest, repair, server_report};
@@ -88,6 +88,7 @@ pub(super) async fn read_messages(
         }
         Ok(())
     };
+    report_connection(&mut server.borrow_mut(), &connection.session);
     read_each(server, connection, input, note_leader).await
 }
 
@@ -107,6 +108,7 @@ async fn read_each(
     mut check: impl FnMut(&PeerMessage) -> io::Result<()>,
 ) -> io::Result<ClosedBy> {
     server.borrow_mut().peers.add_socket(&connection.socket);
+    let mut has_read = false;
     loop {
         let unread_bytes = input.len();
         while let Some(frame) = frame::decode(input, FRAME_BYTES_MAX).map_err(io::Error::other)? {
@@ -145,6 +147,10 @@ async fn read_each(
                 return Ok(ClosedBy::ThisServer);
             }
         }
+        if let Some(kind) = frame::kind_of(input).filter(|_| has_read) {
+            report_partial_frame(&mut server.borrow_mut(), &connection.session, kind);
+        }
+        has_read = false;
         if input.len() < unread_bytes {
             server.borrow().inbox.wake();
         }
@@ -156,11 +162,36 @@ async fn read_each(
             let from = connection.session.member.id;
             match connection.socket.try_read(input)? {
                 Some(0) => return Ok(ClosedBy::Peer),
-                Some(bytes) => server.borrow().peers.connections.count_received(from, bytes as u64),
+                Some(bytes) => {
+                    server.borrow().peers.connections.count_received(from, bytes as u64);
+                    has_read = true;
+                }
                 None => {}
             }
         }
     }
+}
+
+/// The messages of an earlier connection to the same server may be lost.
+fn report_connection(Server { peers, local, inbox, .. }: &mut Server, peer: &PeerSession) {
+    if peers.is_verified(local, peer) {
+        inbox.push_connected(peer.member);
+    }
+}
+
+/// The bytes of an incomplete frame count as contact. The event loop is not woken, because it takes
+/// its inputs before any timer expires. Other kinds of frames do not count: a former leader may
+/// send them indefinitely.
+fn report_partial_frame(server: &mut Server, peer: &PeerSession, kind: Kind) {
+    let Server { peers, local, inbox, .. } = server;
+    let input = match kind {
+        _ if !peers.is_verified(local, peer) => return,
+        peer::RAFT | forward::FORWARD | repair::REPAIR => Input::Receiving(peer.member),
+        peer::SNAPSHOT => Input::ReceivingSnapshot(peer.member),
+        _ => return,
+    };
+    peers.record_contact(local, peer.member.id);
+    inbox.push(input);
 }
 
 fn unreadable(server: &SharedServer, from: &PeerSession, error: DecodeError) -> io::Error {

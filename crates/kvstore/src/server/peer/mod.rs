@@ -5,6 +5,7 @@
 //!   one.
 //! - `inbound.rs` reads what other servers send, and hands on what counts. Whether a message counts
 //!   is decided in [`peer_identity`](crate::peer_identity).
+//! - `ack_timeout.rs` keeps the kernel from ending a connection that is only congested.
 //! - `authorize.rs` decides which server the certificate of a peer may speak for.
 //! - `verify.rs` dials a server that has connected, before its messages count.
 //! - `join.rs` is how a server is added to a cluster, on both sides.
@@ -21,6 +22,7 @@
 //! - `repair.rs` fetches and serves copies of damaged values.
 //! - `snapshots.rs` has the connections for snapshots (`snapshot_channel.rs`).
 
+pub(super) mod ack_timeout;
 mod activity;
 pub(super) mod authorize;
 pub(super) mod claims;

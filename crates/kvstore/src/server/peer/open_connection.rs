@@ -20,6 +20,8 @@ pub(super) struct OpenConnection {
     pub(super) session: PeerSession,
     /// The certificate that must keep naming the other side.
     pub(super) certificate: Option<PeerCredential>,
+    /// See [`ack_timeout`](super::ack_timeout).
+    pub(super) has_long_timeout: Cell<bool>,
     is_to_flush: Cell<bool>,
 }
 
@@ -29,7 +31,8 @@ impl OpenConnection {
         session: PeerSession,
         certificate: Option<PeerCredential>,
     ) -> Rc<Self> {
-        Rc::new(Self { socket, session, certificate, is_to_flush: Cell::new(false) })
+        let (has_long_timeout, is_to_flush) = Default::default();
+        Rc::new(Self { socket, session, certificate, has_long_timeout, is_to_flush })
     }
 
     /// Tells the other side what this server says of itself.

@@ -14,8 +14,14 @@ use crate::server::state::SharedServer;
 use crate::store::{ValueName, View};
 use crate::wire::repair::{PART_BYTES_MAX, RepairMessage};
 
-/// After this time without a response, the next member is tried.
+/// After this time without a response, the next member is tried, unless the link is busy.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// A link that has carried so much within the timeout is busy, and the response may be queued.
+const BUSY_BYTES_MIN: u64 = 64 << 10;
+
+/// A response is queued for no more timeouts than these.
+const BUSY_TIMEOUTS_MAX: u32 = 16;
 
 /// A server has one request in flight at a time, and serves one of each member.
 #[derive(Debug, Default)]
@@ -42,10 +48,27 @@ pub(in crate::server) async fn fetch(
             let request = RepairMessage::Request { id, name: name.clone(), offset };
             peers.connections.send_repair_message(from, &request).then_some(())?;
         }
-        let part = timeout(RESPONSE_TIMEOUT, response).await.ok()?.ok()?;
+        let part = await_part(server, from, response).await?;
         value.extend_from_slice(Some(&part).filter(|part| !part.is_empty())?);
     }
     Some(value)
+}
+
+async fn await_part(
+    server: &SharedServer,
+    from: Member,
+    mut response: oneshot::Receiver<Bytes>,
+) -> Option<Bytes> {
+    let connection = server.borrow().peers.connections.to_member(from).cloned()?;
+    for _ in 0..BUSY_TIMEOUTS_MAX {
+        let before = connection.received_bytes.get();
+        match timeout(RESPONSE_TIMEOUT, &mut response).await {
+            Ok(part) => return part.ok(),
+            Err(_) if connection.received_bytes.get() < before + BUSY_BYTES_MIN => break,
+            Err(_) => {}
+        }
+    }
+    None
 }
 
 /// Handles a message from a verified server. Only members get values.

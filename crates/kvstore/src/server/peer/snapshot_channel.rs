@@ -23,7 +23,7 @@ const IDLE_MAX: Duration = Duration::from_secs(30);
 /// The connection for snapshots to one other server.
 #[derive(Debug, Default)]
 pub(super) struct SnapshotChannel {
-    open: RefCell<Option<Rc<OpenConnection>>>,
+    pub(super) open: RefCell<Option<Rc<OpenConnection>>>,
     /// There is something to send, and no connection.
     wanted: Notify,
     /// When something was sent last.

@@ -21,11 +21,24 @@ const DEADLINE_MARGIN: Duration = Duration::from_millis(150);
 /// What a call of an HTTP front end takes besides its command.
 const CALL_BYTES: u64 = 4 << 10;
 
+/// The time of one byte on a link of 8 Mbit/s, if the writes of other members use most of it.
+const SLOW_BYTE_TIME: Duration = Duration::from_micros(4);
+
 impl<R: Requester> Service<R> {
     /// The number of writes that wait for admission.
     #[must_use]
     pub fn queued_writes(&self) -> u64 {
         self.table.queues().unadmitted_writes
+    }
+
+    /// How long a forwarded write and the writes before it may need on a slow link, to reach the
+    /// leader and then each follower. An earlier retry would only add to the congestion. On such a
+    /// link the window has its smallest size.
+    pub(in crate::service) fn slow_link_time(&self, host: &impl Host, key: Key) -> Duration {
+        let bytes_max = self.admission.window.bytes_min() + self.table[key].bytes();
+        let bytes = self.table.queues().admitted_bytes.min(bytes_max);
+        let members = host.node().map_or(0, |node| node.configuration().members().count());
+        SLOW_BYTE_TIME * u32::try_from(bytes * members as u64).unwrap_or(u32::MAX)
     }
 
     /// Whether a new request is a write that must wait for its turn.

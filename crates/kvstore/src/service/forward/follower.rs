@@ -107,7 +107,8 @@ impl<R: Requester> Service<R> {
         attempts.latest = attempt.number;
         attempts.undecided.push((attempt.number, to));
         self.forwarder.sent.insert(attempt.request, key);
-        self.await_result(key, now + self.options.election_timeout * backoff);
+        let wait = self.options.election_timeout * backoff + self.slow_link_time(host, key);
+        self.await_result(key, now + wait);
         true
     }
 

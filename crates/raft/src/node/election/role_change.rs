@@ -56,6 +56,7 @@ impl Node {
             blocker_reported: false,
             timer,
             reads: FollowerReads::default(),
+            postponed: Default::default(),
         });
     }
 

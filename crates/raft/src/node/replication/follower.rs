@@ -10,7 +10,7 @@ use crate::node::role::{Lag, Role};
 use crate::node::types::{Entry, EntryKind, Index, Member, Position};
 
 /// An append of the leader, after [`Node::validate`].
-#[derive(Debug)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(in crate::node) struct AppendRequest {
     pub(in crate::node) previous: Position,
     pub(in crate::node) entries: Entries,
@@ -23,6 +23,19 @@ impl Node {
         self.follow(Some(from));
         let is_commit_notice = self.is_commit_notice(&received);
         self.ack_heartbeat(from, received.heartbeat_seq);
+        if let Some(received) = self.postpone_for_disk(received) {
+            self.process_append(from, received, is_commit_notice);
+        }
+    }
+
+    /// Processes the appends that have waited for the disk, as far as it takes them now.
+    pub(in crate::node) fn resume_appends(&mut self) {
+        while let Some((from, append)) = self.take_postponed() {
+            self.process_append(from, append, false);
+        }
+    }
+
+    fn process_append(&mut self, from: Member, received: AppendRequest, is_commit_notice: bool) {
         if self.snapshots.is_installing() {
             // The log is about to be replaced: nothing is appended or acknowledged.
             return;

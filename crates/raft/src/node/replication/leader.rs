@@ -60,6 +60,11 @@ impl Node {
         }
     }
 
+    /// Changes [`Config::in_flight_bytes_max`](crate::node::Config::in_flight_bytes_max).
+    pub fn set_in_flight_bytes_max(&mut self, bytes: u64) {
+        self.config.in_flight_bytes_max = bytes;
+    }
+
     /// Sends every follower what it lacks and may be sent now.
     pub(in crate::node) fn replicate(&mut self, trigger: SendTrigger) {
         let Role::Leader(leader) = &self.role else { return };
@@ -90,7 +95,7 @@ impl Node {
         let Some(progress) = leader.progress.get_mut(&member) else { return false };
         let others = total - progress.in_flight_bytes();
         let left = self.config.in_flight_total_bytes_max.saturating_sub(others);
-        if !progress.may_send(last, self.config.in_flight_bytes_max.min(left)) {
+        if !progress.may_send(last, progress.window_bytes(&self.config).min(left)) {
             return false;
         }
         let from = progress.next();
@@ -190,7 +195,9 @@ impl Node {
             self.events.push(Event::Ignored { from, reason });
             return;
         }
+        let in_flight_before = progress.in_flight_bytes();
         let news = progress.on_accepted(matched, verified, start);
+        progress.on_delivered(in_flight_before, &self.config);
         if progress.take_caught_up() {
             self.events.push(Event::FollowerCaughtUp { follower: from.id, at: matched });
         }

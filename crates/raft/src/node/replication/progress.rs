@@ -3,6 +3,7 @@
 
 use std::collections::VecDeque;
 
+use crate::node::Config;
 use crate::node::types::{FetchId, Index, SnapshotId};
 
 /// A follower without its state machine asks for a snapshot with every heartbeat. After so many
@@ -17,8 +18,8 @@ pub enum ProgressState {
     Probe,
     /// Its log agrees with the leader's: entries are sent as they come, without waiting.
     Replicate,
-    /// It has not answered for an election timeout. It gets heartbeats, and entries only when it
-    /// answers again: they must not pile up before its socket.
+    /// It has not responded for an election timeout, and gets only heartbeats until it does. The
+    /// entries in flight may still arrive, so they are resent only if it rejects a heartbeat.
     Inactive,
     /// The entries that it lacks are gone from the leader's log: it needs a snapshot, and gets no
     /// entries meanwhile.
@@ -33,11 +34,13 @@ pub(in crate::node) struct Progress {
     /// The first entry to send next.
     next: Index,
     state: ProgressState,
-    /// A probe is out, and the next one waits for an answer or the next heartbeat.
+    /// A probe is in flight. Until the response, heartbeats repeat it without its entries.
     probe_sent: bool,
     /// Last index and bytes of each message that is on its way, oldest first.
     in_flight: VecDeque<(Index, u64)>,
     in_flight_bytes: u64,
+    /// What it has acknowledged in about the last election timeout. Its window grows by as much.
+    delivered_bytes: u64,
     /// Entries for it are being read back.
     fetching: Option<FetchId>,
     /// The latest commit index that was sent to it.
@@ -72,6 +75,7 @@ impl Progress {
             probe_sent: false,
             in_flight: VecDeque::new(),
             in_flight_bytes: 0,
+            delivered_bytes: 0,
             fetching: None,
             commit_sent: Index(0),
             commit_awaited: Index(0),
@@ -112,9 +116,25 @@ impl Progress {
         self.seq_acked
     }
 
-    /// What is on its way to it and not acknowledged.
+    /// The bytes that it has not acknowledged. Those of an inactive follower do not count, so that
+    /// it does not reduce the windows of the others.
     pub(in crate::node) fn in_flight_bytes(&self) -> u64 {
-        self.in_flight_bytes
+        if self.state == ProgressState::Inactive { 0 } else { self.in_flight_bytes }
+    }
+
+    /// How many bytes may be in flight. The window fills a link whose round trip is shorter than
+    /// an election timeout, and on a slow link it delays a heartbeat by little more than that.
+    pub(in crate::node) fn window_bytes(&self, config: &Config) -> u64 {
+        let wanted = config.in_flight_bytes_min.saturating_add(self.delivered_bytes);
+        if self.lacks_space { 0 } else { wanted.min(config.in_flight_bytes_max) }
+    }
+
+    /// It has acknowledged entries, and `in_flight_before` bytes were in flight until then. A
+    /// window that is mostly unused says nothing about the link, and does not grow.
+    pub(in crate::node) fn on_delivered(&mut self, in_flight_before: u64, config: &Config) {
+        if in_flight_before >= config.in_flight_bytes_min / 2 {
+            self.delivered_bytes += in_flight_before.saturating_sub(self.in_flight_bytes);
+        }
     }
 
     /// Whether entries up to `last` may be sent now, when so many bytes may be on their way to it.
@@ -207,8 +227,12 @@ impl Progress {
         self.matched = self.matched.max(matched);
         self.next = self.next.max(verified.next());
         let reaches_log = match self.state {
-            ProgressState::Probe | ProgressState::Inactive => true,
+            ProgressState::Probe => true,
             ProgressState::Replicate => false,
+            ProgressState::Inactive => {
+                self.enter(ProgressState::Replicate);
+                false
+            }
             ProgressState::Snapshot => verified >= start,
         };
         if reaches_log {
@@ -253,12 +277,10 @@ impl Progress {
         self.set_offer(None);
     }
 
-    /// A heartbeat is due: an unanswered probe is sent again.
+    /// A heartbeat is due. It repeats the offer of a snapshot.
     pub(in crate::node) fn on_heartbeat(&mut self) {
-        match self.state {
-            ProgressState::Probe => self.probe_sent = false,
-            ProgressState::Snapshot => self.offer_due = self.offer.is_some(),
-            ProgressState::Replicate | ProgressState::Inactive => {}
+        if self.needs_snapshot() {
+            self.offer_due = self.offer.is_some();
         }
         self.offer_heartbeats = match (self.state, self.offer) {
             (_, None) | (ProgressState::Snapshot, _) => 0,
@@ -346,22 +368,11 @@ impl Progress {
     /// again.
     pub(in crate::node) fn tick(&mut self, silent_ticks_max: u32) {
         self.silent_ticks = self.silent_ticks.saturating_add(1);
-        if self.silent_ticks == silent_ticks_max {
-            self.mark_inactive();
+        self.delivered_bytes -= self.delivered_bytes.div_ceil(silent_ticks_max.into());
+        if self.silent_ticks == silent_ticks_max && !self.needs_snapshot() {
+            self.fetching = None;
+            self.enter(ProgressState::Inactive);
         }
-    }
-
-    /// What was in flight counts as lost.
-    fn mark_inactive(&mut self) {
-        if self.state == ProgressState::Snapshot {
-            // It gets no entries anyway.
-            return;
-        }
-        if self.state == ProgressState::Replicate {
-            self.next = self.matched.next();
-        }
-        self.reset_flight();
-        self.enter(ProgressState::Inactive);
     }
 
     /// It lacks so much that it is worth telling; true the first time.

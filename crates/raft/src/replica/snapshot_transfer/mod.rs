@@ -3,14 +3,16 @@
 //! connection or a restart of either side costs what was on its way and no more. Nothing in here
 //! has to do with terms: what arrives counts by its hash.
 
+mod pace;
 mod receiver;
 mod sender;
 
 use crate::node::{Member, Payload, SnapshotId};
 
+pub(super) use pace::{LogState, SendRate};
 pub(super) use receiver::{Receiver, ReceiverAction};
 pub use sender::SendingStatus;
-pub(super) use sender::{ChunkToRead, SendRate, Sender};
+pub(super) use sender::{ChunkToRead, Sender};
 
 /// A message about a snapshot, with its sender and its receiver. Meant for a connection of its own,
 /// so that no heartbeat waits behind it.
@@ -36,7 +38,8 @@ pub enum SnapshotMessage {
         /// How far the receiver can take more.
         until: u64,
     },
-    /// "I have taken enough that you may go on up to `until`."
+    /// "I have taken enough that you may go on up to `until`." For an attachment that was not
+    /// fetched yet, the sender may start with it as soon as it has sent the earlier files.
     WindowUpdate {
         /// How far the receiver can take more.
         until: u64,

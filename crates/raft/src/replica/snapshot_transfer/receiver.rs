@@ -2,7 +2,8 @@
 //! has each piece on the disk before it makes room for more. What is on the disk need not be sent
 //! again, whatever happens to either side.
 //!
-//! The attachments of a snapshot follow its own file, one at a time and in the same way.
+//! The attachments of a snapshot follow its own file, and are written one at a time in the same
+//! way. The next ones are prefetched into memory, or the link would be idle between any two.
 
 use bytes::Bytes;
 
@@ -10,7 +11,7 @@ use super::SnapshotMessage;
 use crate::node::{Member, Payload, SnapshotId};
 use crate::storage::Lacking;
 
-/// After so many offers without a chunk the sender is asked again: what was on its way is lost.
+/// After so many offers without a byte of a chunk, the chunks in flight count as lost.
 const OFFERS_MAX: u32 = 20;
 
 /// After a failure offers are not taken up for so many ticks.
@@ -18,6 +19,9 @@ const PAUSE_TICKS: u32 = 200;
 
 /// A transfer without a message for so long releases its memory.
 const IDLE_TICKS_MAX: u32 = 6000;
+
+/// So many attachments are requested ahead at most, however small they are.
+pub(super) const PREFETCHED_FILES_MAX: usize = 8;
 
 /// What the receiver wants done.
 #[derive(Debug, PartialEq, Eq)]
@@ -59,9 +63,18 @@ struct Transfer {
     earlier_bytes: u64,
     total_bytes: u64,
     phase: Phase,
+    prefetched: Vec<Prefetched>,
     /// Offers since something came.
     offers: u32,
     idle_ticks: u32,
+}
+
+/// What has arrived of an attachment before its turn.
+#[derive(Debug)]
+struct Prefetched {
+    file: SnapshotId,
+    received: u64,
+    gathered: Vec<Bytes>,
 }
 
 /// Invariant of fetching: `written <= received <= allowed`, and what lies between the first two is
@@ -138,6 +151,7 @@ impl Receiver {
                     earlier_bytes: 0,
                     total_bytes: snapshot.bytes,
                     phase: Phase::Beginning,
+                    prefetched: Vec::new(),
                     offers: 0,
                     idle_ticks: 0,
                 });
@@ -166,8 +180,43 @@ impl Receiver {
         let Some(transfer) = self.finishing(snapshot) else { return Vec::new() };
         transfer.earlier_bytes = transfer.earlier_bytes.saturating_add(snapshot.bytes);
         transfer.total_bytes = transfer.earlier_bytes.saturating_add(lacking.bytes);
-        (transfer.snapshot, transfer.phase) = (lacking.next, Phase::Beginning);
-        self.on_begun(lacking.next, 0)
+        let early = transfer.prefetched.extract_if(.., |it| it.file == lacking.next).last();
+        let (received, gathered) = early.map(|it| (it.received, it.gathered)).unwrap_or_default();
+        let (written, allowed, writing) = (0, received, None);
+        transfer.snapshot = lacking.next;
+        transfer.phase = Phase::Fetching { written, received, allowed, gathered, writing };
+        let mut actions = self.fetch();
+        actions.extend(self.prefetch(&lacking.later));
+        actions.extend(self.write_if_due());
+        actions
+    }
+
+    /// Requests the first of these attachments, until they fill another window.
+    fn prefetch(&mut self, later: &[SnapshotId]) -> Vec<ReceiverAction> {
+        let (window, mut actions, mut bytes) = (self.window_bytes, Vec::new(), 0);
+        let Some(Transfer { from, prefetched, .. }) = &mut self.transfer else { return actions };
+        let fits = |file: &&SnapshotId| {
+            let before = bytes;
+            bytes = file.bytes.saturating_add(bytes);
+            before < window && file.bytes <= window
+        };
+        let wanted = Vec::from_iter(later.iter().take(PREFETCHED_FILES_MAX).take_while(fits));
+        prefetched.retain(|it| wanted.contains(&&it.file));
+        for &file in wanted {
+            if prefetched.iter().all(|it| it.file != file) {
+                prefetched.push(Prefetched { file, received: 0, gathered: Vec::new() });
+                let message = SnapshotMessage::WindowUpdate { until: file.bytes };
+                actions.push(ReceiverAction::Send(*from, file, message));
+            }
+        }
+        actions
+    }
+
+    /// A part of a chunk has arrived, so the transfer continues, however slowly.
+    pub(crate) fn on_receiving(&mut self, from: Member) {
+        if let Some(transfer) = self.transfer.as_mut().filter(|it| it.from == from) {
+            transfer.offers = 0;
+        }
     }
 
     /// An attachment has its name. The snapshot may lack another one.
@@ -222,12 +271,20 @@ impl Receiver {
         offset: u64,
         content: Payload,
     ) -> Option<ReceiverAction> {
-        let transfer = self.transfer.as_mut().filter(|it| it.snapshot == snapshot)?;
-        let Phase::Fetching { received, allowed, gathered, .. } = &mut transfer.phase else {
-            return None;
+        let transfer = self.transfer.as_mut()?;
+        let (received, allowed, gathered) = match &mut transfer.phase {
+            Phase::Fetching { received, allowed, gathered, .. }
+                if transfer.snapshot == snapshot =>
+            {
+                (received, *allowed, gathered)
+            }
+            _ => {
+                let early = transfer.prefetched.iter_mut().find(|it| it.file == snapshot)?;
+                (&mut early.received, snapshot.bytes, &mut early.gathered)
+            }
         };
         let end = offset.checked_add(content.bytes.len() as u64)?;
-        if offset != *received || end > *allowed || content.bytes.is_empty() {
+        if offset != *received || end > allowed || content.bytes.is_empty() {
             return None;
         }
         (transfer.offers, transfer.idle_ticks) = (0, 0);

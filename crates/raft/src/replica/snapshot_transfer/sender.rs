@@ -1,8 +1,10 @@
 //! The sending half of a snapshot's way: reads what a receiver wants, chunk by chunk, and lets it
 //! go at a limited pace, so that neither the disk nor the network is taken from those who write.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
+use super::pace::{LogState, Pace, SendRate};
+use super::receiver::PREFETCHED_FILES_MAX;
 use super::{SnapshotEnvelope, SnapshotMessage};
 use crate::node::{Member, Payload, SnapshotId};
 use crate::replica::Carried;
@@ -10,23 +12,14 @@ use crate::replica::Carried;
 /// A receiver that is silent for so many heartbeats is forgotten; it asks again.
 const SILENT_HEARTBEATS_MAX: u32 = 100;
 
-/// How fast snapshots are sent, and in what portions.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct SendRate {
-    pub(crate) chunk_bytes_max: u64,
-    /// For all receivers together.
-    pub(crate) bytes_per_heartbeat: u64,
-    pub(crate) ticks_per_heartbeat: u32,
-}
-
 /// Everything that is being sent.
 ///
-/// Invariant: at most one chunk of each receiver is being read, and at most one waits to leave.
+/// Invariant: at most one chunk of each receiver is being read, and at most one of each file waits
+/// to leave.
 #[derive(Debug)]
 pub(crate) struct Sender {
     rate: SendRate,
-    /// What may leave now. It may fall below zero by a chunk.
-    budget_bytes: i64,
+    pace: Pace,
     /// Who got a chunk last: the others come first.
     last_served: Option<Member>,
     sendings: BTreeMap<Member, Sending>,
@@ -35,16 +28,35 @@ pub(crate) struct Sender {
     reading: BTreeSet<Member>,
 }
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 struct Sending {
-    snapshot: SnapshotId,
+    /// The files that the receiver has requested, in the order in which they are sent.
+    files: VecDeque<File>,
+    silent_ticks: u32,
+}
+
+#[derive(Debug)]
+struct File {
+    id: SnapshotId,
     /// The first byte that did not leave yet.
     next: u64,
     /// How far the receiver can take more.
     until: u64,
     /// What was read, from `next` on.
     ready: Option<Payload>,
-    silent_ticks: u32,
+    /// It is sent ahead of its fetch. Its chunks may be in flight when that fetch arrives, which
+    /// therefore reports no loss.
+    is_prefetched: bool,
+}
+
+impl Sending {
+    fn file(&mut self, id: SnapshotId) -> Option<&mut File> {
+        self.files.iter_mut().find(|file| file.id == id)
+    }
+
+    fn first_unsent(&mut self) -> Option<&mut File> {
+        self.files.iter_mut().find(|file| file.next < file.id.bytes)
+    }
 }
 
 /// A part of a snapshot that is to be read.
@@ -71,7 +83,7 @@ impl Sender {
     pub(crate) fn new(rate: SendRate) -> Self {
         Self {
             rate,
-            budget_bytes: 0,
+            pace: Pace::new(rate),
             last_served: None,
             sendings: BTreeMap::new(),
             reading: BTreeSet::new(),
@@ -82,12 +94,11 @@ impl Sender {
         self.sendings.is_empty()
     }
 
-    /// A tick passed. What is not used of a heartbeat's share is lost.
-    pub(crate) fn tick(&mut self) {
-        let signed = |bytes: u64| i64::try_from(bytes).unwrap_or(i64::MAX);
-        let share = self.rate.bytes_per_heartbeat.div_ceil(self.rate.ticks_per_heartbeat.into());
-        let most = signed(self.rate.bytes_per_heartbeat);
-        self.budget_bytes = self.budget_bytes.saturating_add(signed(share)).min(most);
+    pub(crate) fn tick(&mut self, log: LogState) {
+        match self.is_idle() {
+            true => self.pace.tick_idle(log),
+            false => self.pace.tick(log),
+        }
         let silent_max = SILENT_HEARTBEATS_MAX.saturating_mul(self.rate.ticks_per_heartbeat);
         self.sendings.retain(|_, sending| {
             sending.silent_ticks += 1;
@@ -105,15 +116,18 @@ impl Sender {
         until: u64,
     ) -> bool {
         let next = offset.min(snapshot.bytes);
-        if let Some(sending) = self.sendings.get_mut(&from)
-            && sending.snapshot == snapshot
-            && sending.next == next
+        let sending = self.sendings.entry(from).or_default();
+        sending.silent_ticks = 0;
+        sending.files.retain(|file| file.id == snapshot || file.is_prefetched);
+        if let Some(file) = sending.file(snapshot)
+            && (file.next == next || file.is_prefetched && file.next > next)
         {
-            (sending.until, sending.silent_ticks) = (until, 0);
+            (file.until, file.is_prefetched) = (until, false);
             return false;
         }
-        let sending = Sending { snapshot, next, until, ready: None, silent_ticks: 0 };
-        self.sendings.insert(from, sending);
+        sending.files.retain(|file| file.id != snapshot);
+        let file = File { id: snapshot, next, until, ready: None, is_prefetched: false };
+        sending.files.push_front(file);
         true
     }
 
@@ -123,31 +137,39 @@ impl Sender {
     }
 
     pub(crate) fn on_window_update(&mut self, from: Member, snapshot: SnapshotId, until: u64) {
-        if let Some(sending) = self.sendings.get_mut(&from)
-            && sending.snapshot == snapshot
-        {
-            sending.until = sending.until.max(until);
-            sending.silent_ticks = 0;
+        let Some(sending) = self.sendings.get_mut(&from) else { return };
+        sending.silent_ticks = 0;
+        if let Some(file) = sending.file(snapshot) {
+            file.until = file.until.max(until);
+            return;
         }
+        if sending.files.len() > 2 * PREFETCHED_FILES_MAX {
+            sending.files.pop_front();
+        }
+        let file = File { id: snapshot, next: 0, until, ready: None, is_prefetched: true };
+        sending.files.push_back(file);
     }
 
     /// Forgets all that `is_offered` denies.
     pub(crate) fn retain(&mut self, is_offered: impl Fn(Member, SnapshotId) -> bool) {
-        self.sendings.retain(|to, sending| is_offered(*to, sending.snapshot));
+        self.sendings.retain(|to, sending| {
+            sending.files.retain(|file| is_offered(*to, file.id));
+            !sending.files.is_empty()
+        });
     }
 
     /// The next part that is to be read, if there is any.
     pub(crate) fn take_read(&mut self) -> Option<ChunkToRead> {
         let chunk_bytes_max = self.rate.chunk_bytes_max.min(self.rate.bytes_per_heartbeat).max(1);
         let Self { sendings, reading, .. } = self;
-        sendings.iter().find_map(|(to, sending)| {
-            let end = sending.until.min(sending.snapshot.bytes);
-            let bytes = end.saturating_sub(sending.next).min(chunk_bytes_max);
-            if bytes == 0 || sending.ready.is_some() || !reading.insert(*to) {
+        sendings.iter_mut().find_map(|(to, sending)| {
+            let file = sending.first_unsent()?;
+            let end = file.until.min(file.id.bytes);
+            let bytes = end.saturating_sub(file.next).min(chunk_bytes_max);
+            if bytes == 0 || file.ready.is_some() || !reading.insert(*to) {
                 return None;
             }
-            let (snapshot, offset) = (sending.snapshot, sending.next);
-            Some(ChunkToRead { to: *to, snapshot, offset, bytes })
+            Some(ChunkToRead { to: *to, snapshot: file.id, offset: file.next, bytes })
         })
     }
 
@@ -160,13 +182,11 @@ impl Sender {
         bytes: Option<Vec<u8>>,
     ) {
         self.reading.remove(&to);
-        let Some(sending) = self.sendings.get_mut(&to) else { return };
-        if sending.snapshot != snapshot || sending.next != offset {
-            // It wants something else by now.
-            return;
-        }
+        let file = self.sendings.get_mut(&to).and_then(|sending| sending.file(snapshot));
+        // The receiver may want something else by now.
+        let Some(file) = file.filter(|file| file.next == offset) else { return };
         match bytes {
-            Some(bytes) => sending.ready = Some(Payload::new(bytes)),
+            Some(bytes) => file.ready = Some(Payload::new(bytes)),
             None => self.forget(to),
         }
     }
@@ -183,38 +203,38 @@ impl Sender {
         let first = receivers.partition_point(|to| Some(*to) <= self.last_served);
         let (served, waiting) = receivers.split_at(first);
         for to in waiting.iter().chain(served) {
-            let Some(sending) = self.sendings.get_mut(to).filter(|_| self.budget_bytes > 0) else {
+            let Some(sending) = self.sendings.get_mut(to).filter(|_| self.pace.has_budget()) else {
                 break;
             };
-            let Some(content) = sending.ready.take() else { continue };
+            let Some(file) = sending.first_unsent() else { continue };
+            let Some(content) = file.ready.take() else { continue };
             let bytes = content.bytes.len() as u64;
-            let (snapshot, offset) = (sending.snapshot, sending.next);
+            let (snapshot, offset) = (file.id, file.next);
             let message = SnapshotMessage::Chunk { offset, content: content.clone() };
             let envelope = SnapshotEnvelope { from: me, to: *to, snapshot, message };
             if send(&envelope) == Carried::NotNow {
-                sending.ready = Some(content);
+                file.ready = Some(content);
                 continue;
             }
-            self.budget_bytes -= i64::try_from(bytes).unwrap_or(i64::MAX);
+            self.pace.on_sent(bytes);
             self.last_served = Some(*to);
-            sending.next += bytes;
+            file.next += bytes;
+            if file.next == snapshot.bytes {
+                ended.push(SendingStatus { to: *to, snapshot, sent_bytes: file.next });
+            }
             // The connection took it, so the receiver is there, however slowly it reads.
             sending.silent_ticks = 0;
-            if sending.next == snapshot.bytes {
-                ended.push(SendingStatus { to: *to, snapshot, sent_bytes: sending.next });
-            }
         }
         ended
     }
 
-    /// How far everything has come.
+    /// How far the latest file of each receiver has come.
     pub(crate) fn status(&self) -> Vec<SendingStatus> {
-        let of = |(to, sending): (&Member, &Sending)| SendingStatus {
-            to: *to,
-            snapshot: sending.snapshot,
-            sent_bytes: sending.next,
+        let of = |(to, Sending { files, .. }): (&Member, &Sending)| {
+            let file = files.iter().find(|file| file.next < file.id.bytes).or(files.back())?;
+            Some(SendingStatus { to: *to, snapshot: file.id, sent_bytes: file.next })
         };
-        self.sendings.iter().map(of).collect()
+        self.sendings.iter().filter_map(of).collect()
     }
 }
 
@@ -231,7 +251,7 @@ mod tests {
         let rate =
             SendRate { chunk_bytes_max: 10, bytes_per_heartbeat: 100, ticks_per_heartbeat: 1 };
         let mut sender = Sender::new(rate);
-        sender.tick();
+        sender.tick(LogState::default());
         let position = Position { index: Index(5), term: Term(1) };
         (sender, SnapshotId { position, bytes: 15, hash: [7; 16] })
     }
@@ -276,6 +296,30 @@ mod tests {
         sender.on_read(to, snapshot, 0, Some(vec![1; 10]));
         sender.send(me, |_| panic!("that is not what it wants any more"));
         assert_eq!(sender.take_read(), Some(ChunkToRead { to, snapshot, offset: 12, bytes: 3 }));
+    }
+
+    #[test]
+    fn an_attachment_is_sent_ahead_and_again_only_if_a_second_fetch_asks_for_it() {
+        let (me, to) = (member(1), member(2));
+        let (mut sender, first) = sender();
+        let second = SnapshotId { hash: [8; 16], ..first };
+        let send_all = |sender: &mut Sender| {
+            let next = || {
+                let ChunkToRead { snapshot, offset, bytes, .. } = sender.take_read()?;
+                sender.on_read(to, snapshot, offset, Some(vec![1; bytes as usize]));
+                sender.send(me, |_| Carried::Taken);
+                Some((snapshot, offset))
+            };
+            Vec::from_iter(std::iter::from_fn(next).take(10))
+        };
+        sender.on_fetch(to, first, 0, 15);
+        sender.on_window_update(to, second, 15);
+        assert_eq!(send_all(&mut sender), [(first, 0), (first, 10), (second, 0), (second, 10)]);
+        sender.on_window_update(to, first, 15);
+        sender.on_fetch(to, second, 10, 15);
+        assert_eq!(send_all(&mut sender), []);
+        sender.on_fetch(to, second, 10, 15);
+        assert_eq!(send_all(&mut sender), [(second, 10)]);
     }
 
     #[test]

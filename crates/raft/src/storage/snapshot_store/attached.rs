@@ -17,10 +17,12 @@ use super::{SnapshotStore, Stored, part_index, part_name};
 use crate::node::SnapshotId;
 
 /// The attachments that a received snapshot file still needs.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Lacking {
     /// The one to fetch now. Its empty file has been created.
     pub(crate) next: SnapshotId,
+    /// The others, in the order in which they will be fetched.
+    pub(crate) later: Vec<SnapshotId>,
     /// The size of all of them.
     pub(crate) bytes: u64,
 }
@@ -122,8 +124,9 @@ impl SnapshotStore {
                 }
             }
             let lacking = self.attachments.lacking(listed)?;
-            let Some(&AttachmentId { hash, bytes }) = lacking.first() else { return Ok(None) };
-            let next = SnapshotId { hash, bytes, ..snapshot };
+            let file = |&AttachmentId { hash, bytes }| SnapshotId { hash, bytes, ..snapshot };
+            let mut files = lacking.iter().map(file);
+            let Some(next) = files.next() else { return Ok(None) };
             let bytes = lacking.iter().fold(0, |sum: u64, id| sum.saturating_add(id.bytes));
             if let Err(error) = self.release_for(bytes) {
                 // The attachments that have arrived would keep the disk full.
@@ -136,7 +139,7 @@ impl SnapshotStore {
                 return Err(io::Error::new(error.kind(), what));
             }
             drop(self.disk.create(&part_name(next))?);
-            Ok(Some(Lacking { next, bytes }))
+            Ok(Some(Lacking { next, later: files.collect(), bytes }))
         };
         begin().map_err(|source| self.write_error(&name, source))
     }

@@ -4,14 +4,16 @@ use super::*;
 use crate::node::types::{Position, Term};
 
 #[test]
-fn a_probe_asks_once_until_the_next_heartbeat() {
+fn a_probe_sends_its_entries_once() {
     let mut progress = Progress::new(Index(5));
     assert!(progress.may_send(Index(6), 100));
     progress.on_sent(Some((Index(6), 40)), Index(0), 0);
     assert_eq!(progress.next(), Index(6), "a probe is not counted as received");
     assert!(!progress.may_send(Index(6), 100));
     progress.on_heartbeat();
-    assert!(progress.may_send(Index(6), 100));
+    assert!(!progress.may_send(Index(6), 100), "it may still be in flight");
+    progress.on_accepted(Index(5), Index(5), Index(0));
+    assert!(progress.may_send(Index(6), 100), "the response to a heartbeat shows that it is lost");
 }
 
 #[test]
@@ -35,19 +37,21 @@ fn one_message_may_be_under_way_whatever_the_limit() {
 }
 
 #[test]
-fn a_silent_follower_holds_nothing_and_begins_again_where_it_matched() {
+fn a_silent_follower_is_sent_again_only_what_it_reports_as_missing() {
     let mut progress = Progress::new(Index(0));
     progress.on_accepted(Index(3), Index(3), Index(0));
     progress.on_sent(Some((Index(9), 60)), Index(0), 0);
     progress.tick(2);
     assert!(progress.in_flight_bytes() > 0, "a new leader gives everybody an election timeout");
     progress.tick(2);
-    assert_eq!((progress.in_flight_bytes(), progress.next()), (0, Index(4)));
-    assert!(!progress.may_send(Index(9), 100));
+    assert_eq!((progress.in_flight_bytes(), progress.next()), (0, Index(10)));
     progress.on_heartbeat();
-    assert!(!progress.may_send(Index(9), 100), "a heartbeat is no answer");
+    assert!(!progress.may_send(Index(10), 100), "a heartbeat is no answer");
     progress.on_accepted(Index(3), Index(3), Index(0));
-    assert!(progress.may_send(Index(9), 100));
+    assert_eq!((progress.in_flight_bytes(), progress.next()), (60, Index(10)));
+    assert!(progress.may_send(Index(10), 100));
+    assert!(progress.on_rejected(Index(9), Index(4)));
+    assert_eq!((progress.in_flight_bytes(), progress.next()), (0, Index(4)));
 }
 
 #[test]

@@ -1,0 +1,38 @@
+//! A slow link is not a dead one. A large message can take longer than an election timeout, and
+//! heartbeats and their acknowledgements wait behind it. Its bytes therefore count as contact.
+//!
+//! They may have been sent long ago and contain no sequence number, so they confirm no read.
+
+use crate::node::Node;
+use crate::node::message::Message;
+use crate::node::role::Role;
+use crate::node::types::Member;
+
+impl Node {
+    /// A part of a message from this member has arrived.
+    pub fn on_receiving(&mut self, from: Member) {
+        let is_from_leader = self.last_leader == Some((from, self.hard_state.term));
+        match &mut self.role {
+            Role::Leader(leader) => {
+                leader.progress.get_mut(&from).into_iter().for_each(|it| it.mark_active());
+            }
+            Role::Follower(follower)
+                if follower.leader.is_some()
+                    && follower.timer.elapsed < self.config.heartbeat_ticks => {}
+            Role::Follower(_) | Role::PreCandidate(_) if is_from_leader => {
+                self.follow(Some(from));
+                self.repeat_heartbeat_ack(from);
+            }
+            Role::Follower(_) | Role::PreCandidate(_) | Role::Candidate(_) => {}
+        }
+        self.assert_invariants();
+    }
+
+    /// Keeps this follower in the leader's quorum check. The number is one that it has already
+    /// acknowledged.
+    fn repeat_heartbeat_ack(&mut self, leader: Member) {
+        if let Role::Follower(follower) = &self.role {
+            self.send(leader, Message::HeartbeatAck { heartbeat_seq: follower.seq_acked });
+        }
+    }
+}
