@@ -37,7 +37,7 @@ use std::fmt;
 use model::Mismatch;
 
 /// The names of all invariants.
-pub const INVARIANTS: [&str; 103] = [
+pub const INVARIANTS: [&str; 107] = [
     "a checkpoint keeps the TTL",
     "a command has the model's verdict",
     "a contender gets its lock",
@@ -59,6 +59,7 @@ pub const INVARIANTS: [&str; 103] = [
     "a leader votes",
     "a lease ends in one revision",
     "a lease outlasts its validity",
+    "a live connection carries nothing twice",
     "a lock has one holder",
     "a member change is reported truthfully",
     "a member has its reserved role",
@@ -116,6 +117,7 @@ pub const INVARIANTS: [&str; 103] = [
     "monotonic progress",
     "no command above a member's level",
     "no compaction before a limit",
+    "no election while bytes flow",
     "no lease expires early",
     NO_PANIC,
     "no permitted request is denied",
@@ -123,8 +125,10 @@ pub const INVARIANTS: [&str; 103] = [
     "no start is counted twice",
     "one cluster",
     "one vote per term",
+    "only a whole message confirms a read",
     "only keys fill the quota",
     "progress is not ahead of an event",
+    "replication uses the link",
     "requests keep their stages",
     "service",
     "state machine safety",
