@@ -1,5 +1,6 @@
 //! etcd's errors. Clients compare both the code and the text, so neither gets a hint.
 
+use kvstore::frontend::ServerState;
 use kvstore::service::{Effect, ErrorKind, MemberError, ServiceError};
 use kvstore::store::auth::AuthError;
 use kvstore::store::nested::NESTED_COMPARED_KEYS_MAX;
@@ -186,11 +187,24 @@ pub(crate) fn refusal(refusal: Refusal) -> Status {
 
 /// The cluster, as far as this server knows it, is below the feature level of etcd's API.
 #[cold]
-pub(crate) fn level_too_low() -> Status {
+fn level_too_low() -> Status {
     Status::unavailable(
-        "etcd's API needs feature level 3, which this server has not reached; after a restart it \
-         needs a leader, so start all members; if `kvctl status` shows older ones, upgrade them",
+        "etcd's API needs feature level 3, which this server has not reached; start all members, \
+         and if `kvctl status` shows older ones, upgrade them",
     )
+}
+
+/// Why a server is below that level. After its start, it learns the level from a leader.
+#[cold]
+pub(crate) fn below_level(state: &ServerState) -> Status {
+    match state.has_leader {
+        true => level_too_low(),
+        // etcd's own `no leader` would end a watch.
+        false => Status::unavailable(
+            "there is no leader, because this server has not reached a quorum of the members; \
+             `kvctl status` shows why",
+        ),
+    }
 }
 
 #[cfg(test)]

@@ -221,6 +221,8 @@ fn a_member_without_a_quorum_says_why_it_cannot_connect() {
         eventually(&text, LIMIT, || machine.kvctl(&status).stderr.contains(&text).then_some(()));
     };
     expect("connection refused");
+    let (_, error) = gateway(&first).post("/v3/kv/range", &json!({ "key": "aw==" }));
+    assert!(error.to_string().contains("no leader"), "{error}");
     let _frozen = Listener::bind(&b).unwrap();
     expect("the handshake timed out");
 }

@@ -68,7 +68,7 @@ async fn diagnose(call: &Call, query: &str) -> Result<(), String> {
         return Err("DATA MISMATCH".to_owned());
     }
     if state.level < FeatureLevel::ETCD {
-        return Err(read_error(errors::level_too_low()));
+        return Err(read_error(errors::below_level(&state)));
     }
     // Anyone can request this, so a reason never contains names, addresses or log positions.
     let public_error = |error: ServiceError| match error.kind {

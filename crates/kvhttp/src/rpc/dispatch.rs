@@ -208,7 +208,7 @@ async fn admit(handle: &Handle, route: &Route, metadata: Metadata) -> Result<(),
         leader.await.map_err(|_| errors::no_leader())?;
         // A server that has just started learns the level when it applies its log.
         let level = timeout(2 * handle.election_timeout(), handle.wait_until(has_level));
-        level.await.map(drop).map_err(|_| errors::level_too_low())
+        level.await.map(drop).map_err(|_| errors::below_level(&handle.state()))
     });
     waits.await
 }
