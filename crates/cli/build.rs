@@ -2,7 +2,7 @@
 //!
 //! A build without a repository can set that variable itself. Uncommitted changes are not detected.
 //!
-//! With musl, it also has the linker wrap `getaddrinfo`; see `src/musl_hosts.rs`.
+//! With musl, it also has the linker wrap `getaddrinfo`; see `src/getaddrinfo.rs`.
 
 use std::env;
 use std::path::Path;
@@ -15,8 +15,11 @@ fn main() {
     let given = env::var(VARIABLE).ok().filter(|commit| !commit.is_empty());
     let commit = given.or_else(commit_of_checkout).unwrap_or_default();
     println!("cargo::rustc-env={VARIABLE}={commit}");
+    println!("cargo::rustc-check-cfg=cfg(wrap_getaddrinfo)");
     if env::var("CARGO_CFG_TARGET_ENV").is_ok_and(|it| it == "musl") {
         println!("cargo::rustc-link-arg-bins=-Wl,-wrap,getaddrinfo");
+        println!("cargo::rustc-link-arg-bins=-Wl,-wrap,freeaddrinfo");
+        println!("cargo::rustc-cfg=wrap_getaddrinfo");
     }
 }
 

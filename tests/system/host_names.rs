@@ -4,6 +4,9 @@
 //! The names stand in a file of hosts that only this test's processes see. It takes root to give
 //! them one; without it the test is shown as ignored.
 
+mod dns;
+mod name_server;
+
 use std::fs;
 use std::net::SocketAddrV4;
 use std::path::{Path, PathBuf};
@@ -18,11 +21,23 @@ const LIMIT: Duration = Duration::from_secs(30);
 const IDS: [&str; 3] = ["s1", "s2", "s3"];
 
 pub(crate) fn trials() -> Vec<Trial> {
-    vec![trial(
-        "host_names::servers_whose_names_get_other_addresses_find_each_other",
-        cannot_mount(),
-        servers_whose_names_get_other_addresses,
-    )]
+    let tests: [(&str, fn()); 5] = [
+        (
+            "servers_whose_names_get_other_addresses_find_each_other",
+            servers_whose_names_get_other_addresses,
+        ),
+        ("the_resolver_finds_what_go_finds", dns::the_resolver_finds_what_go_finds),
+        (
+            "a_cluster_starts_with_slow_lookups_and_an_address_that_drops_packets",
+            dns::slow_lookups_and_an_address_that_drops_packets,
+        ),
+        (
+            "a_failed_lookup_is_reported_until_the_name_server_changes",
+            dns::a_failed_lookup_is_reported_until_the_name_server_changes,
+        ),
+        ("srv_records_supply_the_members", dns::srv_records_supply_the_members),
+    ];
+    tests.map(|(name, test)| trial(&format!("host_names::{name}"), cannot_mount(), test)).into()
 }
 
 /// The file of hosts in which a server is called `s1.test`.
@@ -55,13 +70,12 @@ impl Hosts {
     }
 }
 
-/// A program that runs `kvctl` where `/etc/hosts` is this file.
-fn with_hosts(directory: &Path, hosts: &Path) -> String {
-    let script = format!(
-        "#!/bin/sh\nexec unshare -m sh -c 'mount --bind {} /etc/hosts && exec {KVCTL} \"$@\"' sh \
-         \"$@\"\n",
-        hosts.display()
-    );
+/// A program that runs `kvctl` where these files of `directory` replace those in `/etc`.
+fn with_files(directory: &Path, names: &[&str]) -> String {
+    let mount = |name| format!("mount --bind {}/{name} /etc/{name} && ", directory.display());
+    let mounts = String::from_iter(names.iter().map(mount));
+    let script =
+        format!("#!/bin/sh\nexec unshare -m sh -c '{mounts}exec {KVCTL} \"$@\"' sh \"$@\"\n");
     let program = directory.join("kvctl");
     // If this process wrote the script, a child of another test could inherit the open file, and
     // the script could not be executed.
@@ -70,16 +84,21 @@ fn with_hosts(directory: &Path, hosts: &Path) -> String {
     program.display().to_string()
 }
 
-fn servers_whose_names_get_other_addresses() {
-    let mut cluster = Cluster::new(KVCTL, 3);
-    let mut hosts = Hosts::new(&cluster);
+/// Replaces the addresses in the configuration with names such as `s1.test`.
+fn use_names(cluster: &Cluster) {
     let mut config = fs::read_to_string(cluster.config()).expect("a configuration");
     for server in cluster.servers() {
         let named = format!("{}.test:{}", server.id(), server.address().port());
         config = config.replace(&server.address().to_string(), &named);
     }
     fs::write(cluster.config(), config).expect("a configuration can be written");
-    cluster.use_program(&with_hosts(cluster.directory(), &hosts.path));
+}
+
+fn servers_whose_names_get_other_addresses() {
+    let mut cluster = Cluster::new(KVCTL, 3);
+    let mut hosts = Hosts::new(&cluster);
+    use_names(&cluster);
+    cluster.use_program(&with_files(cluster.directory(), &["hosts"]));
     cluster.start_all();
     cluster.leader();
     cluster.kvctl(&["set", "ana", "1"]).expect_code(0);

@@ -59,6 +59,8 @@ mod platform;
 mod quote;
 mod quoting_mistakes;
 mod requests;
+#[doc(hidden)]
+pub mod resolver;
 mod runtime;
 mod scratch;
 mod shell;

@@ -1,7 +1,7 @@
 //! The `kvctl` program; everything it does is in the library beside it.
 
-#[cfg(any(target_env = "musl", clippy))]
-mod musl_hosts;
+#[cfg(wrap_getaddrinfo)]
+mod getaddrinfo;
 
 #[global_allocator]
 static ALLOCATOR: kvstore::server::Allocator = kvstore::server::Allocator;

@@ -84,7 +84,7 @@ pub(crate) struct ReceivedSignal {
 /// Whether a signal with this `si_code` was sent by the terminal.
 #[cfg(target_os = "linux")]
 pub(crate) fn is_from_terminal(code: i32) -> bool {
-    code == nix::libc::SI_KERNEL
+    code == libc::SI_KERNEL
 }
 
 /// The sender is not known, so a process in the foreground assumes that it was the terminal.

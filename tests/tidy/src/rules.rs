@@ -295,7 +295,7 @@ pub fn unsafe_code(source: &Source) -> Vec<Violation> {
     let files = [
         "crates/wal/src/mapped_file.rs",
         "crates/kvstore/src/value_files/dictionary.rs",
-        "crates/cli/src/musl_hosts.rs",
+        "crates/cli/src/getaddrinfo.rs",
     ];
     if files.contains(&source.path()) {
         return Vec::new();

@@ -10,10 +10,11 @@ use migration::names::{
 };
 
 use super::directory::{Contents, Membership};
+use super::discovery;
 use super::settings::Settings;
 use super::urls::{PeerListeners, advertised_for};
-use super::{discovery, dns};
 use crate::failure::Failure;
+use crate::resolver::look_up_srv;
 
 const LIST: &str = "initial-cluster";
 pub(super) const ADVERTISE: &str = "initial-advertise-peer-urls";
@@ -155,7 +156,7 @@ fn first_start(
     let name = settings.text("name").unwrap_or(DEFAULT_NAME);
     let (mut me, others) = match (settings.is_set(discovery::FLAG), settings.is_set(LIST)) {
         (false, _) => listed_members(settings, listeners, advertised, name)?,
-        (true, false) => discovery::members(settings, advertised, dns::look_up_srv)?,
+        (true, false) => discovery::members(settings, advertised, look_up_srv)?,
         (true, true) => {
             let problem = format!("it cannot be combined with {}", settings.source(LIST));
             return Err(settings.error(discovery::FLAG, problem).hint("remove one of them"));

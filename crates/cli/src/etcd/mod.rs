@@ -17,7 +17,6 @@ mod cluster;
 mod config_file;
 mod directory;
 mod discovery;
-mod dns;
 mod document;
 mod flags;
 mod force_new;
