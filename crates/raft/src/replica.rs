@@ -108,6 +108,8 @@ pub struct Replica<M: StateMachine> {
     proposed: VecDeque<Proposed>,
     /// Commands for the next batches.
     queued: VecDeque<(Token, Payload)>,
+    /// How long the oldest of them has waited.
+    queued_ticks: u32,
     /// Changes whose end was not told yet, by their joint configurations; likewise transfers.
     changing: VecDeque<(Index, Token)>,
     transferring: VecDeque<Token>,
@@ -170,6 +172,7 @@ impl<M: StateMachine> Replica<M> {
             snapshots,
             proposed: VecDeque::new(),
             queued: VecDeque::new(),
+            queued_ticks: 0,
             changing: VecDeque::new(),
             transferring: VecDeque::new(),
             unapplied: Unapplied::new(Entries::default()),
@@ -199,6 +202,7 @@ impl<M: StateMachine> Replica<M> {
     /// A tenth of a heartbeat has passed.
     pub fn tick(&mut self) {
         self.node.tick();
+        self.queued_ticks = self.queued_ticks.saturating_add((!self.queued.is_empty()).into());
         if !self.log.is_removed() {
             self.tick_snapshots();
         }
@@ -252,11 +256,6 @@ impl<M: StateMachine> Replica<M> {
     /// A part of a message has arrived; see [`Node::on_receiving`].
     pub fn on_receiving(&mut self, from: Member) {
         self.node.on_receiving(from);
-    }
-
-    /// See [`Node::set_in_flight_bytes_max`].
-    pub fn set_in_flight_bytes_max(&mut self, bytes: u64) {
-        self.node.set_in_flight_bytes_max(bytes);
     }
 
     /// A client of `follower` waits for what is committed; see [`Node::expedite_commit`].
@@ -541,7 +540,7 @@ impl<M: StateMachine> Replica<M> {
     #[must_use]
     pub fn ticks_until_due(&self) -> u32 {
         let is_busy = self.snapshots.is_busy() || self.unapplied.is_paused();
-        if is_busy { 1 } else { self.node.ticks_until_due() }
+        if is_busy { 1 } else { self.node.ticks_until_due().min(self.ticks_until_batch()) }
     }
 
     /// The node.

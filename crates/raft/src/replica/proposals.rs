@@ -9,7 +9,22 @@ use crate::node::{
 };
 use crate::state_machine::StateMachine;
 
+/// A batch waits no longer for further commands. On a long link, waiting for the previous commit
+/// would double the latency.
+const BATCH_TICKS_MAX: u32 = 2;
+
 impl<M: StateMachine> Replica<M> {
+    /// See [`Node::set_in_flight_bytes_max`].
+    pub fn set_in_flight_bytes_max(&mut self, bytes: u64) {
+        self.node.set_in_flight_bytes_max(bytes);
+    }
+
+    /// The ticks until a small batch is proposed anyway.
+    pub(super) fn ticks_until_batch(&self) -> u32 {
+        let left = BATCH_TICKS_MAX.saturating_sub(self.queued_ticks);
+        if self.queued.is_empty() || left == 0 { u32::MAX } else { left }
+    }
+
     /// Whether what is queued has to wait for what is under way.
     fn has_to_wait(&self) -> bool {
         (self.is_small_batch() || self.waits_for_disk()) && !self.log.is_removed()
@@ -17,13 +32,13 @@ impl<M: StateMachine> Replica<M> {
 
     /// Whether more entries are under way than are queued. Every batch costs each server a write, a
     /// sync and a message, however small it is; so the next one grows until it is as large as all
-    /// before it that are not committed, or those are. One command does not wait for one other, and
-    /// over a long way there are still several batches under way. What does not fit beside them is
-    /// refused and not kept.
+    /// before it that are not committed, or those are. One command does not wait for one other.
+    /// What does not fit beside them is refused and not kept.
     fn is_small_batch(&self) -> bool {
         let under_way = self.node.last().index.0.saturating_sub(self.node.commit().0);
         self.node.role() == RoleName::Leader
             && (self.queued.len() as u64) < under_way
+            && self.queued_ticks < BATCH_TICKS_MAX
             && self.fitting() == self.queued.len()
     }
 
@@ -42,6 +57,9 @@ impl<M: StateMachine> Replica<M> {
             // refusal is its own.
             let count = self.fitting().max(1);
             let (tokens, batch): (Vec<Token>, Vec<Payload>) = self.queued.drain(..count).unzip();
+            if self.queued.is_empty() {
+                self.queued_ticks = 0;
+            }
             // Each command fits together with all before it, so the last one decides which room
             // counts.
             let is_smaller = self.node.is_nearly_full()

@@ -192,6 +192,22 @@ fn a_batch_grows_until_it_is_as_large_as_what_is_under_way_or_that_is_committed(
 }
 
 #[test]
+fn a_small_batch_does_not_wait_for_a_commit_that_takes_long() {
+    let mut pair = Pair::start();
+    for count in [3, 1] {
+        (0..count).for_each(|_| pair.replicas[0].propose(Token(0), Payload::new("command")));
+        pair.advance(0);
+    }
+    let last = pair.replicas[0].node().last().index;
+    assert!(pair.replicas[0].ticks_until_due() <= 2);
+    for expected in [last, last.next()] {
+        pair.replicas[0].tick();
+        pair.advance(0);
+        assert_eq!(pair.replicas[0].node().last().index, expected);
+    }
+}
+
+#[test]
 fn answers_leave_before_the_next_write_also_when_a_tick_is_due() {
     let mut pair = Pair::start();
     pair.replicas[0].propose(Token(1), Payload::new("first"));
