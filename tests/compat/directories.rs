@@ -13,6 +13,9 @@ fn check(name: &str) {
         let steps = if path.ends_with("45441be/not-founded") {
             // The first write of a new cluster gets revision 2.
             steps.replace("revision\":1,", "revision\":2,")
+        } else if path.ends_with("45441be/accused") {
+            // The server no longer exits.
+            steps.replace("ends s3 10\n", "")
         } else if steps.contains(".0 kv/") {
             // Its tokens have no expiry, so they end at level 6.
             steps.replace("start s1\n", "hold 5\nstart s1\n")
@@ -57,7 +60,7 @@ kept! {
     a_snapshot_with_a_log_behind_it_is_read_and_goes_on "compacted"
     a_cluster_that_a_server_has_joined_goes_on "joined"
     a_server_that_had_not_met_the_others_founds_a_cluster_with_them "not-founded"
-    a_server_that_is_taken_for_an_older_copy_stays_out "accused"
+    a_server_that_is_taken_for_an_older_copy_rejoins "accused"
     a_recovered_server_goes_on "recovered"
     a_server_that_could_not_read_its_disk_looks_at_it_and_goes_on "suspect"
     a_repair_that_was_killed_is_finished "half-repaired"

@@ -1,9 +1,9 @@
-//! Servers that no cluster lists: they wait, say what to type, and are let in only by name. Disks
-//! that were lost or turned back are never let in as what they were.
+//! Servers that no cluster lists: they wait, say what to type, and are let in only by name. A server
+//! whose disk was lost is never let in as what it was.
 
 use std::fs;
 use std::net::SocketAddrV4;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::{Child, Command};
 use std::time::Duration;
 
@@ -157,212 +157,13 @@ fn copy(from: &Path, to: &Path) {
     }
 }
 
-#[test]
-fn a_directory_that_was_turned_back_takes_no_part() {
-    let mut cluster = Cluster::started(KVCTL, 3);
-    let turned = cluster.follower();
-    cluster.server_mut(&turned).stop();
-    let (data, old) = (cluster.server(&turned).data().to_owned(), cluster.directory().join("old"));
-    copy(&data, &old);
-    cluster.start(&turned);
-    cluster.server(&turned).events().wait_for_event("recovered", LIMIT);
-    cluster.wait_until_level(LIMIT);
-    cluster.server_mut(&turned).stop();
-    // Twice: opening counts a start, and the copy must stay behind.
-    cluster.start(&turned);
-    cluster.server(&turned).events().wait_for_event("recovered", LIMIT);
-    cluster.wait_until_level(LIMIT);
-    cluster.server_mut(&turned).stop();
-    fs::remove_dir_all(&data).unwrap();
-    fs::rename(&old, &data).unwrap();
-
-    cluster.start(&turned);
-    let refused = cluster.server(&turned).events().wait_for_event("refused", LIMIT);
-    assert!(story(&refused).contains("was rolled back"), "{refused}");
-    cluster.kvctl(&["set", "without", "it"]).expect_code(0);
-    let told = cluster.server(&turned).events().lines().join("\n");
-    assert!(!told.contains("\"LEADER"), "{told}");
-}
-
-/// Three servers that have a leader, and small segments, so that a start is quick.
-fn three_quick_ones() -> Cluster {
-    quick_ones(3)
-}
-
+/// Servers that have a leader, and small segments, so that a start is quick.
 fn quick_ones(servers: u16) -> Cluster {
     let extra = "[wal]\nsegment = \"8MiB\"\n".to_owned();
     let mut cluster = Cluster::with(KVCTL, &Settings { servers, extra, ..Settings::default() });
     cluster.start_all();
     cluster.leader();
     cluster
-}
-
-/// Starts a stopped server, waits until the others count it again, and stops it.
-fn one_more_life(cluster: &mut Cluster, id: &str) {
-    cluster.start(id);
-    cluster.server(id).events().wait_for_event("recovered", LIMIT);
-    // A server has seen this start once it has replicated an entry to the new process.
-    for other in cluster.servers().iter().filter(|it| it.id() != id && it.is_running()) {
-        cluster.transfer_leadership(other.id());
-        cluster.wait_until_level(LIMIT);
-    }
-    cluster.server_mut(id).stop();
-}
-
-#[test]
-fn a_directory_that_was_turned_back_is_known_also_after_all_were_stopped() {
-    let mut cluster = three_quick_ones();
-    let turned = cluster.follower();
-    cluster.kvctl(&["set", "key", "old"]).expect_code(0);
-    cluster.server_mut(&turned).stop();
-    let (data, old) = (cluster.server(&turned).data().to_owned(), cluster.directory().join("old"));
-    copy(&data, &old);
-    one_more_life(&mut cluster, &turned);
-    one_more_life(&mut cluster, &turned);
-    let others: Vec<String> =
-        cluster.servers().iter().map(|it| it.id().to_owned()).filter(|it| *it != turned).collect();
-    for id in &others {
-        cluster.server_mut(id).stop();
-    }
-    fs::remove_dir_all(&data).unwrap();
-    fs::rename(&old, &data).unwrap();
-
-    cluster.start_all();
-    let refused = cluster.server(&turned).events().wait_for_event("refused", LIMIT);
-    let remedy = format!(" member replace {turned}");
-    for part in ["was rolled back", "restore its latest data directory", &remedy] {
-        assert!(story(&refused).contains(part), "{refused}");
-    }
-    assert_eq!(cluster.server_mut(&turned).wait().code(), Some(10), "it does not stay");
-    cluster.kvctl(&["set", "without", "it"]).expect_code(0);
-    let told = cluster.server(&turned).events().lines().join("\n");
-    assert!(!told.contains("\"LEADER") && !told.contains("\"granted\":true"), "{told}");
-    // However often it is started: counting starts up to where it was is no way back.
-    for _ in 0..3 {
-        cluster.start(&turned);
-        assert_eq!(cluster.server_mut(&turned).wait().code(), Some(10));
-    }
-    let told = cluster.server(&turned).events().lines().join("\n");
-    assert!(told.contains("was rolled back") && !told.contains("\"recovered\""), "{told}");
-}
-
-/// Puts an older copy in the place of a stopped server's directory and starts it: it must end, and
-/// end again, since both of the others say so.
-fn start_turned_back(cluster: &mut Cluster, id: &str, old: &Path) {
-    turn_back(cluster, id, old);
-    cluster.start(id);
-    assert_eq!(cluster.server_mut(id).wait().code(), Some(10), "nor come back");
-}
-
-fn turn_back(cluster: &mut Cluster, id: &str, old: &Path) {
-    let data = cluster.server(id).data().to_owned();
-    fs::remove_dir_all(&data).unwrap();
-    fs::rename(old, &data).unwrap();
-    cluster.start(id);
-    let refused = cluster.server(id).events().wait_for_event("refused", LIMIT);
-    assert!(story(&refused).contains("was rolled back"), "{refused}");
-    assert_eq!(cluster.server_mut(id).wait().code(), Some(10), "it does not stay");
-}
-
-#[test]
-fn a_directory_that_was_turned_back_across_a_single_start_is_known() {
-    let mut cluster = three_quick_ones();
-    let turned = cluster.follower();
-    cluster.server_mut(&turned).stop();
-    let old = cluster.directory().join("old");
-    copy(cluster.server(&turned).data(), &old);
-    one_more_life(&mut cluster, &turned);
-    // The copy counts to the very number of the start that it has forgotten.
-    start_turned_back(&mut cluster, &turned, &old);
-    cluster.kvctl(&["set", "without", "it"]).expect_code(0);
-}
-
-#[test]
-fn a_copy_that_was_made_while_its_server_ran_lacks_a_term_in_which_that_was_heard() {
-    let mut cluster = three_quick_ones();
-    let leader = cluster.leader();
-    let others: Vec<String> =
-        cluster.servers().iter().map(|it| it.id().to_owned()).filter(|it| *it != leader).collect();
-    let turned = &others[0];
-    cluster.wait_until_level(LIMIT);
-    let old = cluster.directory().join("old");
-    copy(cluster.server(turned).data(), &old);
-    cluster.transfer_leadership(&others[1]);
-    cluster.kvctl(&["set", "key", "acknowledged", "--timeout", "20s"]).expect_code(0);
-    cluster.wait_until_level(LIMIT);
-    cluster.server_mut(turned).kill();
-    // One server is there that has heard it in that term. The word of one stops it, and does not
-    // remove it. The former leader may have heard it too, so that one goes first.
-    cluster.server_mut(&leader).kill();
-    turn_back(&mut cluster, turned, &old);
-    for _ in 0..2 {
-        cluster.start(turned);
-        let server = cluster.server(turned);
-        server.events().wait_for("a word on what holds it back", LIMIT, |event| {
-            event["event"] == "warning" && event["story"].to_string().contains("accused")
-        });
-        let run = cluster.kvctl_at(server.address(), &["get", "key", "--stale", "--timeout", "1s"]);
-        assert_ne!(run.code, Some(0), "{}", run.stdout);
-        let told = server.events().lines().join("\n");
-        assert!(!told.contains("\"recovered\"") && !told.contains("\"granted\":true"), "{told}");
-        cluster.server_mut(turned).stop();
-    }
-    let data = cluster.server(turned).data();
-    assert!(data.join("accused").exists() && !data.join("lost-history").exists());
-    cluster.start(&leader);
-    cluster.kvctl(&["set", "without", "it", "--timeout", "20s"]).expect_code(0);
-}
-
-#[test]
-fn a_majority_that_was_turned_back_is_told_what_to_do_and_elects_nobody() {
-    let mut cluster = three_quick_ones();
-    let kept = cluster.leader();
-    let turned: Vec<String> =
-        cluster.servers().iter().map(|it| it.id().to_owned()).filter(|it| *it != kept).collect();
-    let directories: Vec<(PathBuf, PathBuf)> = turned
-        .iter()
-        .map(|id| {
-            let data = cluster.server(id).data().to_owned();
-            (data, cluster.directory().join(format!("old-{id}")))
-        })
-        .collect();
-    for (id, (data, old)) in turned.iter().zip(&directories) {
-        cluster.server_mut(id).stop();
-        copy(data, old);
-        cluster.start(id);
-        cluster.wait_until_level(LIMIT);
-        cluster.server_mut(id).stop();
-        one_more_life(&mut cluster, id);
-        cluster.start(id);
-        cluster.wait_until_level(LIMIT);
-    }
-    cluster.kvctl(&["set", "acknowledged", "1"]).expect_code(0);
-    for id in turned.iter().chain([&kept]) {
-        cluster.server_mut(id).stop();
-    }
-    for (data, old) in &directories {
-        fs::remove_dir_all(data).unwrap();
-        fs::rename(old, data).unwrap();
-    }
-    // One after the other: they know of each other's later starts too, and who is refused by
-    // anybody ends.
-    cluster.start(&kept);
-    cluster.server(&kept).events().wait_for_event("listening", LIMIT);
-    for id in &turned {
-        cluster.start(id);
-        cluster.server(id).events().wait_for_event("refused", LIMIT);
-        assert_eq!(cluster.server_mut(id).wait().code(), Some(10), "{id}");
-        let told = cluster.server(id).events().lines().join("\n");
-        assert!(told.contains("was rolled back") && !told.contains("\"LEADER"), "{told}");
-    }
-    for id in &turned {
-        let about = format!(" member replace {id}");
-        cluster.server(&kept).events().wait_for("a word on what to do", LIMIT, |event| {
-            event["event"] == "warning" && story(event).contains(&about)
-        });
-    }
-    let run = cluster.kvctl(&["set", "lost", "1", "--timeout", "1s"]);
-    assert_ne!(run.code, Some(0), "nobody leads alone");
 }
 
 #[test]

@@ -4,7 +4,6 @@
 
 use std::io::{Read, Write};
 use std::net::{SocketAddrV4, TcpListener, TcpStream};
-use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
@@ -203,48 +202,20 @@ fn start_liar(address: SocketAddrV4) -> Listener {
     Listener::serve(address, lie).unwrap()
 }
 
-fn note(data: &Path, name: &str) -> bool {
-    data.join(name).exists()
-}
-
 #[test]
-fn one_voice_stops_a_server_and_does_not_cost_its_life() {
+fn a_false_report_of_a_rollback_costs_no_data() {
     let mut cluster = Cluster::started(KVCTL, 3);
     cluster.kvctl(&["set", "a", "1"]).expect_code(0);
     cluster.wait_until_level(LIMIT);
-    let [accused, liar] = ["s1", "s2"];
-    cluster.server_mut(liar).stop();
-    let lying = start_liar(cluster.server(liar).address());
-    assert_eq!(cluster.server_mut(accused).wait().code(), Some(10), "it does not go on");
-    let data = cluster.server(accused).data().to_owned();
-    assert!(note(&data, "accused") && !note(&data, "lost-history"));
-
-    // However often it is started, it serves nobody, and asks the others.
-    for _ in 0..2 {
-        cluster.start(accused);
-        cluster.server(accused).events().wait_for("a word on what holds it back", LIMIT, |event| {
-            event["event"] == "warning" && event["story"].to_string().contains("accused")
-        });
-        let address = cluster.server(accused).address();
-        let run = cluster.kvctl_at(address, &["get", "a", "--stale", "--timeout", "1s"]);
-        assert_ne!(run.code, Some(0), "{}", run.stdout);
-        let told = cluster.server(accused).events().lines().join("\n");
-        assert!(!told.contains("\"recovered\""), "{told}");
-        cluster.server_mut(accused).stop();
+    cluster.server_mut("s2").stop();
+    let lying = start_liar(cluster.server("s2").address());
+    for id in ["s1", "s3"] {
+        let is_report = |event: &serde_json::Value| event["kind"] == "rolled-back";
+        cluster.server(id).events().wait_for("the report", LIMIT, is_report);
     }
-    assert!(!note(&data, "lost-history"));
     drop(lying);
-    std::fs::remove_file(data.join("accused")).unwrap();
-    if cluster.server("s3").is_running() {
-        // The liar has told it the same.
-        let third = cluster.server("s3").data().join("accused");
-        cluster.server_mut("s3").wait();
-        std::fs::remove_file(third).unwrap();
-    }
-    cluster.start_all();
-    cluster.leader();
-    assert_eq!(cluster.kvctl(&["get", "a"]).expect_code(0).stdout, "1\n");
-    cluster.wait_until_level(LIMIT);
+    cluster.start("s2");
+    assert_eq!(cluster.kvctl(&["get", "a", "--timeout", "60s"]).expect_code(0).stdout, "1\n");
 }
 
 #[test]

@@ -209,6 +209,12 @@ impl Cluster {
         }
     }
 
+    /// Refuses the connections that these servers make to `to`, but not those that it makes itself.
+    /// For a cluster behind proxies.
+    pub fn close_port(&self, to: &str, from: &[&str]) {
+        self.server(to).proxy().keep_away(from.iter().map(|id| (*id).to_owned()).collect());
+    }
+
     /// Partitions two servers from each other only. For a cluster behind proxies.
     pub fn cut_link(&self, one: &str, other: &str) {
         for (to, from) in [(one, other), (other, one)] {

@@ -92,6 +92,11 @@ pub(super) struct Checks {
     pub(super) level_refusals: u64,
     /// How many connections of old servers were refused because the level had risen.
     pub(super) old_servers_refused: u64,
+    pub(super) undialed_starts: u64,
+    pub(super) start_records: u64,
+    pub(super) reported_rollbacks: u64,
+    unreported_rollbacks: u64,
+    pub(super) rejoins: u64,
     /// How often a cluster at rest had its level, and a history within its limits.
     pub(super) maintained: u64,
     /// How often somebody spoke who must not be listened to.
@@ -229,6 +234,13 @@ impl Checks {
         self.durable_prefix.on_end_lost(member, last);
     }
 
+    /// A member whose log reached `last` continues with an older copy of its disk.
+    pub(super) fn on_rolled_back(&mut self, member: Member, last: Index) {
+        self.unreported_rollbacks += 1;
+        self.on_end_lost(member, last);
+        self.progress.forget(member);
+    }
+
     /// A server hears that another one has started again.
     pub(super) fn on_restart_seen(&mut self, by: Member, of: Member) {
         self.durable_prefix.on_restart_seen(by, of);
@@ -244,6 +256,10 @@ impl Checks {
         self.switches.judge(self.lost_logs.on_spoken((*from, *to), *term, message))?;
         let result = match message {
             Message::VoteGranted => self.progress.on_vote(*from, *term, *to),
+            Message::VoteGrantedIfUnanimous => {
+                self.progress.on_conditional_vote(*from, *term, *to);
+                Ok(())
+            }
             // Its own vote is told with the request for those of others.
             Message::VoteRequest { .. } => self.progress.on_vote(*from, *term, *from),
             Message::Append { previous, entries, .. } => {
@@ -348,7 +364,7 @@ impl Checks {
     }
 
     /// How often each case of levels, transactions and history came about.
-    pub(super) fn store_counts(&self) -> [(&'static str, u64); 37] {
+    pub(super) fn store_counts(&self) -> [(&'static str, u64); 42] {
         let (Checks { levels, past, retention, .. }, model) = (self, self.model.counts);
         [
             ("store_follows_the_model", model.commands),
@@ -360,6 +376,11 @@ impl Checks {
             ("level_raised_after_writes", model.raises_after_writes),
             ("level_too_low", self.level_refusals),
             ("old_server_is_not_let_in", self.old_servers_refused),
+            ("start_is_heard_without_a_dial", self.undialed_starts),
+            ("start_is_recorded", self.start_records),
+            ("rollback_is_reported", self.reported_rollbacks),
+            ("rollback_is_not_reported", self.unreported_rollbacks),
+            ("member_rejoins_by_itself", self.rejoins),
             ("snapshot_of_version_1", levels.base_snapshots),
             ("snapshot_of_the_previous_release", levels.old_snapshots),
             ("snapshot_of_the_latest_version", levels.latest_snapshots),

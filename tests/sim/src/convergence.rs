@@ -46,6 +46,7 @@ impl World {
             self.await_claims()?;
             self.settle_budget();
         }
+        self.open_dials()?;
         let quorum = self.choose_quorum();
         let now = self.now();
         self.trace.tell(now, || format!("calm for {quorum:?} alone"));
@@ -78,6 +79,44 @@ impl World {
         self.start_cold(&all)?;
         self.check_service("everybody after a cold start", &all)?;
         self.await_watchers()
+    }
+
+    /// With all servers running, closed dials must not keep the cluster from serving. Once they are
+    /// open, every start must count again.
+    fn open_dials(&mut self) -> Result<(), Broken> {
+        const WHO: &str = "everybody with closed dials";
+        if self.plan.closed_dials == 0 {
+            return Ok(());
+        }
+        let all: Vec<usize> = (0..self.servers.len()).collect();
+        self.come_to_rest(WHO, &all)?;
+        self.empty_quota(WHO, &all)?;
+        self.check_service(WHO, &all)?;
+        self.plan.closed_dials = 0;
+        let mut deadline = LivenessDeadline::new(self.now(), REST_MAX);
+        while self.has_exclusive_start() {
+            if deadline.has_passed(self) {
+                return Err(Broken::new("liveness", "a dialed start stays exclusive"));
+            }
+            // Only the dial of another server ends the exclusive record of a leader.
+            let leader = self.leader().and_then(|it| Some((it, self.servers[it].node()?)));
+            if let Some((leader, node)) = leader
+                && node
+                    .configuration()
+                    .starts()
+                    .iter()
+                    .any(|it| it.is_exclusive && it.member == node.me())
+            {
+                self.transfer_to_any(leader)?;
+            }
+            let until = self.now() + SECOND;
+            while self.now() < until {
+                self.step()?;
+            }
+        }
+        self.come_to_rest(WHO, &all)?;
+        self.settle_budget();
+        Ok(())
     }
 
     /// Counts a quorum that has served, but could not have if reservations were voters.

@@ -156,6 +156,9 @@ impl World {
         if !is_ours || up.life != life || !known_peers.is_verified(host.cluster_id, &up.caller) {
             return Ok(false);
         }
+        if known_peers.is_undialed(up.caller.member) {
+            return Ok(false);
+        }
         let boot = Boot(epoch.boot_id.boot.0.saturating_sub(1));
         let earlier = DirEpoch { boot_id: BootId { boot, nonce: 1 }, ..epoch };
         let from = up.caller.member;

@@ -85,8 +85,11 @@ impl World {
 
     /// Whom there is a connection for snapshots to, a bit for each.
     pub(super) fn snapshot_ways_of(&self, server: usize) -> u32 {
-        let is_up = |other: &usize| self.network.up(((server, *other), Purpose::Snapshots));
-        self.others(server).filter(|other| is_up(other).is_some()).map(|other| 1 << other).sum()
+        let is_up = |other: &usize| {
+            self.network.up(((server, *other), Purpose::Snapshots)).is_some()
+                || self.accepted_way((server, *other)).is_some()
+        };
+        self.others(server).filter(is_up).map(|other| 1 << other).sum()
     }
 
     pub(super) fn dial_for_snapshots(&mut self, server: usize, wanted: u32) {
@@ -128,7 +131,9 @@ impl World {
     /// Both sides say who they are, and judge it. `None` if nobody answers, or either objects.
     fn shake_hands(&mut self, way: ConnectionKey) -> Result<Option<Up>, Broken> {
         let ((from, to), purpose) = way;
-        let is_open = !self.network.is_cut((from, to)) && !self.network.is_cut((to, from));
+        let is_open = !self.network.is_cut((from, to))
+            && !self.network.is_cut((to, from))
+            && !self.is_dial_closed((from, to));
         let answers = self.servers[to].busy_until <= self.now() && self.servers[to].is_up();
         let Some(caller) = self.servers[from].host().filter(|_| is_open && answers) else {
             return Ok(None);
@@ -152,9 +157,10 @@ impl World {
         else {
             return Ok(None);
         };
-        let Some((caller, welcome)) = self.answer_hello(to, &hello, version)? else {
+        let Some((mut caller, welcome)) = self.answer_hello(to, &hello, version)? else {
             return Ok(None);
         };
+        caller.is_duplex = purpose == Purpose::Raft && self.plan.closed_dials != 0;
         assert!(caller.member == me, "a server is taken for who it says that it is");
         let Some(host) = self.take_welcome(from, &dialed, &welcome)? else { return Ok(None) };
         let (caller, host, life) = (Rc::new(caller), Rc::new(host), self.servers[to].life);
@@ -305,6 +311,9 @@ impl World {
             self.plan_proof(DIAL_AGAIN, way, number);
             return Ok(());
         }
+        if self.admit_undialed(way)? {
+            return self.read_on(number);
+        }
         let it = &self.servers[server];
         let goes_on = it.host().is_some_and(|host| {
             let place = it.known_peers.address_to_verify(&host, &caller);
@@ -377,6 +386,9 @@ impl World {
     pub(super) fn renew_ways_of(&mut self, server: usize) -> Result<(), Broken> {
         for other in self.others(server) {
             let way = ((server, other), Purpose::Raft);
+            if self.is_dial_closed((server, other)) {
+                self.reset(((other, server), Purpose::Raft));
+            }
             self.network.disconnect(way);
             self.dial_in(1, way);
         }

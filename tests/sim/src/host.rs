@@ -128,8 +128,11 @@ impl Host for SimHost<'_> {
     }
 
     fn send(&mut self, to: Member, message: &ForwardMessage) -> Result<(), SendError> {
-        let up = self.network.up(((self.number, number_of(to.id)), Purpose::Raft));
-        up.filter(|up| up.host.member == to).ok_or(SendError)?;
+        let up = |path| self.network.up((path, Purpose::Raft));
+        let dialed = up((self.number, number_of(to.id))).map(|up| &up.host);
+        let accepted = up((number_of(to.id), self.number)).map(|up| &up.caller);
+        let session = dialed.or(accepted.filter(|it| it.is_duplex));
+        session.filter(|it| it.member == to).ok_or(SendError)?;
         self.sent.push(Said::Forward(to, message.clone()));
         Ok(())
     }

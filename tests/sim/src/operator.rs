@@ -55,9 +55,12 @@ impl World {
         (0..self.servers.len()).try_for_each(|server| self.check_log(server))?;
         self.settle_budget();
         self.set_replacements()?;
+        self.record_starts();
+        self.rejoin()?;
         if self.has_no_faults {
             return Ok(());
         }
+        self.roll_back();
         for server in 0..self.servers.len() {
             let it = &self.servers[server];
             let member = it.member();
@@ -207,6 +210,8 @@ impl World {
         }
         let names = [server as u64, self.now().0, 0];
         match self.rng.single(Single::Move, names).below(4) {
+            // Addresses never change here, so a move would look like a rollback.
+            _ if self.plan.rollback_permille > 0 => self.exchange_disk(server),
             0 => self.exchange_disk(server),
             1 => self.move_server(server)?,
             _ => return self.move_all(),
@@ -217,7 +222,8 @@ impl World {
     /// All servers move, if the cluster can bear that. Returns whether they have moved.
     pub(super) fn move_all(&mut self) -> Result<bool, Broken> {
         // A restored cluster that waits would refuse to replace its moved learners.
-        if !self.may_all_move() || self.checks.reservations.awaits_voters() {
+        let is_plain = self.plan.closed_dials | self.plan.rollback_permille == 0;
+        if !is_plain || !self.may_all_move() || self.checks.reservations.awaits_voters() {
             return Ok(false);
         }
         (0..self.servers.len()).try_for_each(|server| self.move_server(server))?;

@@ -29,6 +29,10 @@ pub(super) struct Plan {
     pub(super) founders: usize,
     /// The only founder is restored from a snapshot, with reservations for all other servers.
     pub(super) is_restored: bool,
+    /// The servers that cannot dial each other, a bit for each direction.
+    pub(super) closed_dials: u64,
+    /// How often the operator replaces a disk with an older copy.
+    pub(super) rollback_permille: u64,
     pub(super) clients: usize,
     /// So many of them share a session, and have requests of it under way at once.
     pub(super) clients_per_session: usize,
@@ -372,6 +376,8 @@ impl Plan {
             servers: SERVERS_MAX.min(founders + outside),
             founders,
             is_restored: false,
+            closed_dials: 0,
+            rollback_permille: 0,
             clients: rng.pick(&[1, 3, 6, CLIENTS_MAX]),
             clients_per_session: 1,
             reads_anywhere_permille: rng.pick(&[0, 300, 900]),
@@ -409,6 +415,8 @@ impl Plan {
         super::tenant::plan_tenant(&mut plan, rng);
         plan.faults.every[FaultKind::RemovedLog as usize] =
             rng.pick(&[None, None, None, Some(10 * SECOND)]);
+        super::one_way::plan_closed_dials(&mut plan, rng);
+        super::rollbacks::plan_rollbacks(&mut plan, rng);
         plan.turn_off(allowed);
         plan
     }
@@ -438,6 +446,9 @@ impl Plan {
         }
         if !allowed.allows(FaultKind::Membership) {
             self.store.member_changes_every = NEVER;
+        }
+        if *allowed != Allowed::ALL {
+            (self.closed_dials, self.rollback_permille) = (0, 0);
         }
         self.store.adds_old_learners &= allowed.allows(FaultKind::Membership);
         self.faults.deafens_leaders = self.faults.every(FaultKind::LeaderIsolation).is_some();
@@ -502,6 +513,10 @@ impl FaultPlan {
             deafens_leaders: false,
             broken_starts_permille: rng.pick(&[0, 0, 50, 300]),
         }
+    }
+
+    pub(super) fn turn_off(&mut self, kind: FaultKind) {
+        self.every[kind as usize] = None;
     }
 
     /// Between two faults of this kind, on average; `None` if it does not happen.

@@ -48,7 +48,12 @@ impl World {
         self.checks.reservations.on_restored(index, &reserved);
         let server = &self.servers[0];
         let (me, log) = (server.member(), server.log_options(&self.plan));
-        let wanted = RestoreOptions { cluster: CLUSTER.into(), id: me.id, address: address(0) };
+        let wanted = RestoreOptions {
+            cluster: CLUSTER.into(),
+            id: me.id,
+            address: address(0),
+            term: Term(0),
+        };
         // The checks keep a record for every index, so this restore skips none.
         let gap = Gap::<Machine> { entries: 0, skip: |_, _| {} };
         let (disk, file) = (server.disk.disk(), save(store));

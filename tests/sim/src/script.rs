@@ -62,11 +62,13 @@ pub(super) fn fields(plan: &mut Plan) -> Vec<(&'static str, Field<'_>)> {
     use Field::{Count, Flag, Number, Short};
     let Plan { servers, founders, is_restored, clients, clients_per_session, .. } = plan;
     let Plan { reads_anywhere_permille, keys, length, looks_closely, network, disk, .. } = plan;
-    let Plan { faults, limits, store, reclaim, values, .. } = plan;
+    let Plan { faults, limits, store, reclaim, values, closed_dials, rollback_permille, .. } = plan;
     let mut fields = vec![
         ("servers", Count(servers)),
         ("founders", Count(founders)),
         ("restored", Flag(is_restored)),
+        ("closed_dials", Number(closed_dials)),
+        ("rollback_permille", Number(rollback_permille)),
         ("clients", Count(clients)),
         ("clients_per_session", Count(clients_per_session)),
         ("reads_anywhere_permille", Number(reads_anywhere_permille)),

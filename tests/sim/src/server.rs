@@ -77,6 +77,8 @@ pub(super) struct Server {
     /// The members of a cluster that may take it in, as it was told.
     join_targets: Vec<ServerAddr>,
     pub(super) disk: SimDisk,
+    /// An earlier state of its disk, and whose that was.
+    pub(super) copy: Option<(Member, SimDisk)>,
     pub(super) value_reads: ValueReads,
     pub(super) clock: ServerClock,
     /// What runs, of a member of a cluster.
@@ -263,6 +265,7 @@ impl Server {
             initial_servers: Vec::new(),
             join_targets: Vec::new(),
             disk: new_disk(number as u64),
+            copy: None,
             value_reads: ValueReads::default(),
             clock,
             process: None,
@@ -316,6 +319,23 @@ impl Server {
         process.data_dir.reincarnate(incarnation).expect("its disk works");
         process.driver.replica_mut().reincarnate(incarnation);
         self.incarnation = incarnation;
+    }
+
+    /// An older copy takes the place of its disk. If peers would report that, the server has taken
+    /// another incarnation by its next start.
+    pub(super) fn put_back(&mut self, copy: SimDisk, is_reported: bool) {
+        let (id, life) = (self.member().id, self.life);
+        self.disk.clear_faults();
+        let latest = DataDir::open(self.disk.disk(), id, CLUSTER, || Incarnation(life));
+        let boot = latest.map_or(4 * life, |it| it.identity().boot.0);
+        (self.disk, self.is_short_of_space) = (copy, false);
+        let open = || DataDir::open(self.disk.disk(), id, CLUSTER, || Incarnation(life));
+        // Frames outlive their connections here, so no boot number may be used again.
+        while open().expect("the copy is intact").identity().boot.0 <= boot {}
+        if is_reported {
+            self.incarnation.0 += LIVES_APART;
+            open().expect("it is intact").reincarnate(self.incarnation).expect("its disk works");
+        }
     }
 
     /// The highest feature level that its program supports and its hold allows.
@@ -445,6 +465,7 @@ impl Server {
         let loaded = self.value_reads.as_server(load);
         let loaded = loaded.map_err(StartError::DataDir)?;
         let mut config = Config::new(data_dir.identity().member, data_dir.identity().boot);
+        config.nonce = data_dir.identity().nonce;
         plan.limits.apply_to(&mut config);
         let replica = Replica::new(config, loaded, seed);
         let mut replica = replica.map_err(|error| StartError::Restore(error.to_string()))?;
@@ -566,7 +587,6 @@ impl<'a> Settings<'a> {
             join_targets,
             timing: TIMING,
             level,
-            is_reported_rolled_back: false,
         }
     }
 }

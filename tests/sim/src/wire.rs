@@ -24,8 +24,9 @@ impl World {
 
     pub(super) fn send_bootstrap_status(&mut self, from: usize, to: usize) -> Result<(), Broken> {
         let Some(bootstrap_status) = self.servers[from].bootstrap_status() else { return Ok(()) };
-        let way = ((from, to), Purpose::Raft);
-        self.transmit(way, &Said::BootstrapStatus(bootstrap_status), 0, Speaker::Caller);
+        let dialed = (((from, to), Purpose::Raft), Speaker::Caller);
+        let (way, by) = self.accepted_way((from, to)).map_or(dialed, |way| (way, Speaker::Host));
+        self.transmit(way, &Said::BootstrapStatus(bootstrap_status), 0, by);
         Ok(())
     }
 
@@ -74,6 +75,15 @@ impl World {
             return self.advance(to);
         }
         if !self.servers[to].host().is_some_and(|host| host.is_non_member(from, &said)) {
+            // A listed server that has no log hears of the cluster only on its own connection.
+            let other = number_of(from.id);
+            let own = self.servers[to].bootstrap_status();
+            if self.is_dial_closed((to, other))
+                && own.is_some_and(|it| it.may_respond_to(&said))
+                && !matches!(said, BootstrapStatus::Member(_))
+            {
+                self.answer_standing(to, other);
+            }
             return Ok(());
         }
         if let (BootstrapStatus::Joining { .. }, Some(process)) =
@@ -112,6 +122,10 @@ impl World {
         let way = ((from, number_of(to.id)), said.purpose());
         if self.network.up(way).is_some_and(|up| up.host.member == to) {
             self.transmit(way, said, after, Speaker::Caller);
+        } else if let Some(way) = self.accepted_way(way.0)
+            && self.network.up(way).is_some_and(|up| up.caller.member == to)
+        {
+            self.transmit(way, said, after, Speaker::Host);
         }
         Ok(())
     }
@@ -119,7 +133,8 @@ impl World {
     /// Sets a frame on its way, as often as chance has it.
     fn transmit(&mut self, way: ConnectionKey, said: &Said, after: u64, by: Speaker) {
         let Some(up) = self.network.up(way).cloned() else { return };
-        let bytes = said.encode(up.host.recipient());
+        let receiver = if by == Speaker::Caller { &up.host } else { &up.caller };
+        let bytes = said.encode(receiver.recipient());
         let (from, to) = way.0;
         self.trace.note(&[3, from as u64, to as u64, u64::from(crc32fast::hash(&bytes))]);
         let now = self.now();
@@ -231,10 +246,13 @@ impl World {
         let message = match message {
             Received::Peer(message) => message,
             Received::Forward(to, message) => {
-                return self.take_forwarded(way, &frame.up, to, message);
+                return self.take_forwarded((way, frame.by), &frame.up, to, message);
             }
         };
-        if is_current && let Some(term) = network::term_of_append(&message) {
+        if is_current
+            && frame.by == Speaker::Caller
+            && let Some(term) = network::term_of_append(&message)
+        {
             self.network.note_append(way, term);
         }
         if way.1 == Purpose::Snapshots
@@ -293,6 +311,7 @@ impl World {
                 if self.servers[to].entrance.is_some() && !self.admit(to, peer, &message)? {
                     return Ok(());
                 }
+                self.report_starts(to);
                 self.hand_in(to, Input::Message(Envelope { from: sender, to: me, term, message }))
             }
             PeerMessage::Snapshot { snapshot, message, .. } => {
@@ -304,7 +323,7 @@ impl World {
 
     fn take_forwarded(
         &mut self,
-        way: ConnectionKey,
+        (way, by): (ConnectionKey, Speaker),
         up: &Up,
         recipient: Recipient,
         message: ForwardMessage,
@@ -315,13 +334,14 @@ impl World {
         {
             return Ok(());
         }
-        let (_, server) = way.0;
+        let (_, server) = by.path(way.0);
+        let peer = if by == Speaker::Caller { &up.caller } else { &up.host };
         let Some((local, epochs, known_peers)) = self.servers[server].local_and_peers() else {
             return Ok(());
         };
-        let (from, me) = (up.caller.member, local.me);
-        match local.decide_forwarded(known_peers, epochs, &up.caller, recipient) {
-            Decision::Accept if up.life != self.servers[server].life => {
+        let (from, me) = (peer.member, local.me);
+        match local.decide_forwarded(known_peers, epochs, peer, recipient) {
+            Decision::Accept if by == Speaker::Caller && up.life != self.servers[server].life => {
                 let what = format!("{me} takes what was forwarded to an earlier start of it");
                 Err(Broken::new("a message is for one life", what))
             }

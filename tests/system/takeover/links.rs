@@ -149,7 +149,8 @@ pub(super) fn member_that_only_dials() {
     site.replace(&mut members, 1, "kvctl etcd");
     members[1].wait_for_text("ready to serve");
     site.expect(1, &Value::Null, "value");
-    members[2].wait_for_text("continues after its entry");
+    members[2].wait_for_text("ready to serve");
+    site.expect(2, &Value::Null, "value");
 }
 
 pub(super) fn member_that_cannot_dial() {
@@ -162,7 +163,8 @@ pub(super) fn member_that_cannot_dial() {
     // The connections between the first two members stay open.
     proxies[..2].iter().for_each(|proxy| proxy.set(Mode::Closed));
     site.replace(&mut members, 2, "kvctl etcd");
-    members[2].wait_for_text("continues after its entry");
+    members[2].wait_for_text("ready to serve");
+    site.expect(2, &Value::Null, "value");
 }
 
 /// Members with verified peer certificates, and peer URLs with these schemes. They skip the check

@@ -76,7 +76,7 @@ impl RestoreReport {
 impl Answer for RestoreReport {
     fn text(&self, out: &mut dyn Write) -> io::Result<()> {
         let RestoreTarget { data, first, others, etcd_flags, .. } = &self.target;
-        let RestoreOptions { cluster, id, address } = first;
+        let RestoreOptions { cluster, id, address, .. } = first;
         let (Restored { cluster_id, gap, .. }, saved) = (self.restored, self.saved.revision);
         writeln!(out, "restored  {} into {}", self.file.display(), data.display())?;
         writeln!(out, "keys      {}", self.saved.keys)?;

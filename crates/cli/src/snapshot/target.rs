@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 
 use kvstore::config::{Config, Source, Url};
 use kvstore::server::ServeError;
+use kvstore::server::first_term;
 use kvstore::server::layout::Layout;
 use migration::names::is_same_endpoint;
 use migration::names::{
@@ -58,7 +59,7 @@ impl RestoreTarget {
                 let (cluster, address) = (cluster_name(&token), url.address.clone());
                 let member = listed.unwrap_or_else(|| InitialMember::new(name.to_owned(), url));
                 (
-                    RestoreOptions { cluster, id: node_id, address },
+                    RestoreOptions { term: first_term(&cluster), cluster, id: node_id, address },
                     Some(EtcdFlags { member, token }),
                 )
             }
@@ -169,6 +170,6 @@ fn from_configuration(
                 .detail("a server that uses this file would reject the restored directory")
                 .hint("omit --cluster, or specify the new cluster's configuration: --config FILE"))
         }
-        _ => Ok(RestoreOptions { cluster, id, address }),
+        _ => Ok(RestoreOptions { term: first_term(&cluster), cluster, id, address }),
     }
 }

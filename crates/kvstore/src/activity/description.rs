@@ -171,6 +171,7 @@ impl Subject {
             | Mutation::Expire(_)
             | Mutation::CheckpointLeases(_)
             | Mutation::RaiseLevel(_)
+            | Mutation::SkipTo(_)
             | Mutation::MarkMinute(_)
             | Mutation::SetAttributes(_) => Subject::write("other"),
         }

@@ -226,7 +226,7 @@ impl Observer {
     fn before_command(&mut self, store: &Store, command: &LogCommand<'_>) {
         match command.mutation {
             Mutation::Txn(_) | Mutation::LargeTxn(_) => self.has_unpinned_txn = true,
-            Mutation::Compact(..) => self.pin_view(store),
+            Mutation::Compact(..) | Mutation::SkipTo(_) => self.pin_view(store),
             _ => {}
         }
         self.before_entry(store);

@@ -107,9 +107,6 @@ impl LocalServer<'_> {
         epochs: &PeerEpochs,
         peer: &PeerSession,
     ) -> Option<Decision> {
-        if self.is_reported_rolled_back {
-            return Some(Decision::Ignore);
-        }
         if peer.level < self.level {
             // The level has risen since it connected. The answer to its next hello says so.
             return Some(Decision::Reconnect);

@@ -25,6 +25,8 @@ pub struct PeerSession {
     pub cluster: Option<[u8; 16]>,
     /// The highest feature level that it can apply, which follows from its protocol version.
     pub level: FeatureLevel,
+    /// It has made this connection, and reads the responses on it if it cannot be dialed.
+    pub is_duplex: bool,
     /// Its welcome has named this level although it can apply a higher one.
     pub(super) hold: Option<FeatureLevel>,
     /// A dial of this server has reached the same start of it.
@@ -48,6 +50,7 @@ impl PeerSession {
             epoch,
             cluster,
             level,
+            is_duplex: false,
             hold: None,
             is_verified,
             is_recorded_as_member,
@@ -117,11 +120,9 @@ pub enum HandshakeError {
     },
     /// The other one's directory is an older copy of what it was.
     #[error(
-        "{} was rolled back: {}; restore its latest data directory, or empty it and run `kvctl \
-         member replace {}`",
+        "{} was rolled back: {}; it must rejoin the cluster as a new member",
         member.id,
-        rollback_evidence(*epoch, *seen),
-        member.id
+        rollback_evidence(*epoch, *seen)
     )]
     RolledBack {
         /// The other server.

@@ -6,7 +6,7 @@ use std::io;
 use std::time::Duration;
 
 use raft::bootstrap::ServerAddr;
-use raft::node::{COUNTER_MAX, Configuration, Member, Node, NodeId, Term};
+use raft::node::{COUNTER_MAX, Configuration, Member, Node, NodeId, Start, Term};
 use raft::storage::{BootId, DirEpoch, EpochCheck, PeerEpochs};
 
 use super::{LocalServer, PeerSession};
@@ -25,9 +25,10 @@ pub const SILENCE_MAX: Duration = Duration::from_secs(10);
 /// How long a peer that connected is looked for at the address where it should listen.
 pub const VERIFY_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// A peer that a dial of this server has reached.
+/// A peer that a dial of this server has reached, or that is heard without one.
 #[derive(Debug)]
 struct ReachedPeer {
+    is_dialed: bool,
     /// Its start at that time.
     boot_id: BootId,
     /// The cluster that it said it belongs to.
@@ -44,6 +45,8 @@ struct ReachedPeer {
 #[derive(Debug, Default)]
 pub struct KnownPeers {
     reached: BTreeMap<Member, ReachedPeer>,
+    /// The starts that the node has not been told of.
+    new_starts: BTreeMap<Member, Start>,
     /// The feature level at which this server holds the cluster.
     own_hold: Option<FeatureLevel>,
     /// Where peers listen that the log does not list, or lists at an outdated address.
@@ -79,31 +82,89 @@ impl KnownPeers {
         }
         let check = epochs.record(member, epoch, |member| local.is_known(member))?;
         if let EpochCheck::Current | EpochCheck::Restarted = check {
-            if !self.reached.contains_key(&member) && self.reached.len() >= REACHED_MAX {
-                self.reached.retain(|reached, _| local.is_known(*reached));
-                // Before there is a log, any number of incarnations of a server may be known.
-                if self.reached.len() >= REACHED_MAX {
-                    self.reached.clear();
-                }
-            }
-            let (boot_id, address) = (epoch.boot_id, address.to_owned());
-            let (level, hold) = (peer.level, peer.hold);
-            self.reached.insert(member, ReachedPeer { boot_id, cluster, address, level, hold });
+            let start = Start { nonce: epoch.boot_id.nonce, is_dialed: true };
+            self.insert(local, peer, address, start);
         }
         Ok(check)
     }
 
-    /// Whether a dial has reached the very start of a peer that its connection names, as one of the
-    /// cluster `ours`.
+    /// Accepts the messages of a peer that was not found at `address`. The caller must have no
+    /// connection to another start of it. Returns false if the peer is not eligible.
+    pub fn admit_undialed(
+        &mut self,
+        local: &LocalServer<'_>,
+        epochs: &PeerEpochs,
+        peer: &PeerSession,
+        address: &str,
+    ) -> bool {
+        // The copy of a sole voter can elect itself, so nothing but a dial exposes it.
+        let leads_alone = local.members().is_some_and(|members| {
+            members.quorum().has(|voter| voter.member == peer.member)
+                && epochs.recorded(peer.member).is_some()
+        });
+        let is_ours = local.cluster_id.is_none() || peer.cluster == local.cluster_id;
+        let is_eligible = peer.is_duplex && is_ours && !leads_alone;
+        if is_eligible {
+            let start = Start { nonce: peer.epoch.boot_id.nonce, is_dialed: false };
+            self.insert(local, peer, address, start);
+        }
+        is_eligible
+    }
+
+    fn insert(&mut self, local: &LocalServer<'_>, peer: &PeerSession, address: &str, start: Start) {
+        let PeerSession { member, epoch, cluster, level, hold, .. } = *peer;
+        if !self.reached.contains_key(&member) && self.reached.len() >= REACHED_MAX {
+            self.reached.retain(|reached, _| local.is_known(*reached));
+            // Before there is a log, any number of incarnations of a server may be known.
+            if self.reached.len() >= REACHED_MAX {
+                self.reached.clear();
+            }
+            self.new_starts.retain(|member, _| self.reached.contains_key(member));
+        }
+        let (is_dialed, boot_id, address) = (start.is_dialed, epoch.boot_id, address.to_owned());
+        // A hello does not name the hold, so that of the last dial remains.
+        let hold = if is_dialed { hold } else { self.reached.get(&member).and_then(|it| it.hold) };
+        let reached = ReachedPeer { is_dialed, boot_id, cluster, address, level, hold };
+        self.reached.insert(member, reached);
+        self.new_starts.insert(member, start);
+    }
+
+    /// Takes a start of which the node must be told before it gets any further message.
+    pub fn take_new_start(&mut self) -> Option<(Member, Start)> {
+        self.new_starts.pop_first()
+    }
+
+    /// Whether the start of a peer that its connection names is the one that is heard, as one of
+    /// the cluster `ours`.
     #[must_use]
     pub fn is_verified(&self, ours: Option<[u8; 16]>, peer: &PeerSession) -> bool {
-        if !peer.is_verified.get()
-            && let Some(reached) = self.reached.get(&peer.member)
-        {
-            let is_ours = ours.is_none() || reached.cluster == ours;
-            peer.is_verified.set(is_ours && reached.boot_id == peer.epoch.boot_id);
+        let Some(reached) = self.reached.get(&peer.member) else { return peer.is_verified.get() };
+        let is_ours = ours.is_none() || reached.cluster == ours;
+        let is_same = is_ours && reached.boot_id == peer.epoch.boot_id;
+        // Among dialed starts, the epochs reject all but the latest.
+        peer.is_verified.set(reached.is_dialed && (is_same || peer.is_verified.get()));
+        is_same || peer.is_verified.get()
+    }
+
+    /// Whether this member is heard although no dial has reached its present start.
+    #[must_use]
+    pub fn is_undialed(&self, member: Member) -> bool {
+        self.reached.get(&member).is_some_and(|it| !it.is_dialed)
+    }
+
+    /// Where a dial has last reached this member of the cluster `ours`.
+    pub(super) fn dialed_address(&self, ours: Option<[u8; 16]>, member: Member) -> Option<&str> {
+        let reached = self.reached.get(&member).filter(|it| it.is_dialed && it.cluster == ours);
+        reached.map(|it| it.address.as_str())
+    }
+
+    /// The highest feature level that this peer supports and does not hold back.
+    pub(super) fn level_allowed_by(&self, local: &LocalServer<'_>, member: Member) -> FeatureLevel {
+        match self.reached.get(&member) {
+            _ if member == local.me => self.own_hold.unwrap_or(FeatureLevel::SUPPORTED),
+            Some(reached) => reached.hold.unwrap_or(reached.level),
+            None => FeatureLevel::BASE,
         }
-        peer.is_verified.get()
     }
 
     /// The other members that are not known to have a feature level, each with the level that it
@@ -129,7 +190,8 @@ impl KnownPeers {
         term: Term,
     ) -> io::Result<bool> {
         // No election can have reached such a term. The node refuses the message for it.
-        if term.0 > COUNTER_MAX {
+        // An undialed start may be a copy, whose terms say nothing about the original.
+        if term.0 > COUNTER_MAX || self.is_undialed(peer.member) {
             return Ok(true);
         }
         let member = peer.member;
@@ -313,7 +375,8 @@ impl KnownPeers {
     ) {
         self.learned_addresses.retain(|member, learned| {
             let listed = local.members().and_then(|members| members.address_of_member(*member));
-            let reached = self.reached.get(member).map(|it| it.address.as_str());
+            let reached = self.reached.get(member).filter(|it| it.is_dialed);
+            let reached = reached.map(|it| it.address.as_str());
             listed.is_none_or(|listed| listed != learned.as_str() && Some(listed) != reached)
                 && is_heard(member.id)
         });

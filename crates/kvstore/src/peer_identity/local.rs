@@ -29,9 +29,6 @@ pub struct LocalServer<'a> {
     pub timing: Timing,
     /// The feature level of its cluster, as far as it has applied the log.
     pub level: FeatureLevel,
-    /// Another server has reported that its data directory is an older copy. Then it accepts no
-    /// message.
-    pub is_reported_rolled_back: bool,
 }
 
 impl<'a> LocalServer<'a> {

@@ -7,16 +7,21 @@
 //! [`PeerEpochs`](raft::storage::PeerEpochs) before anything that is said in it counts, and an
 //! older start is never accepted again.
 //!
+//! A start that no dial reaches is heard while no other start of that member is connected. It is
+//! not recorded, because it may be a copy, and the node decides whether it counts in a quorum.
+//!
 //! - `local.rs`: what this server says of itself.
 //! - `handshake.rs`: whether a connection is accepted.
 //! - `decide.rs`: whether a message counts: who sent it, and for whom. What a Raft message says is
 //!   then checked by the node (`raft/src/node/validate.rs`).
 //! - `known_peers.rs`: which peers were reached by a dial, and where peers listen.
+//! - `rejoin.rs`: how members return whose directories were rolled back.
 
 mod decide;
 mod handshake;
 mod known_peers;
 mod local;
+mod rejoin;
 #[cfg(test)]
 mod tests;
 
@@ -31,6 +36,7 @@ pub use decide::Decision;
 pub use handshake::{HandshakeError, PeerSession, read_hello, rollback_evidence};
 pub use known_peers::{KnownPeers, SILENCE_MAX, VERIFY_TIMEOUT};
 pub use local::LocalServer;
+pub use rejoin::RejoinStep;
 
 /// Between two attempts to connect.
 pub const RETRY_AFTER: Duration = Duration::from_millis(100);

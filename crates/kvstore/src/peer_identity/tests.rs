@@ -1,5 +1,8 @@
 //! Whose messages count, told as stories of servers that do not know the same members yet.
 
+mod one_way;
+mod rejoin;
+
 use raft::bootstrap::{BootstrapStatus, ServerAddr};
 use raft::node::{
     Boot, CampaignReason, Config, Configuration, DurableState, Incarnation, Member, Message, Node,
@@ -52,7 +55,6 @@ fn local(node: Option<&Node>) -> LocalServer<'_> {
         join_targets: &[],
         timing: TIMING,
         level: FeatureLevel::BASE,
-        is_reported_rolled_back: false,
     }
 }
 
@@ -133,8 +135,6 @@ fn what_is_for_another_server_start_or_cluster_is_ignored() {
     }
     let foreign = PeerSession::new(member(3, 1), epoch(1, 1), Some([8; 16]));
     assert_eq!(s1.vote(&local, &foreign), Decision::Ignore);
-    let reported = LocalServer { is_reported_rolled_back: true, ..local };
-    assert_eq!(s1.vote(&reported, &s2), Decision::Ignore, "it takes no part itself");
 }
 
 /// Its agreement would make it a founder, and anybody can claim its name.

@@ -135,8 +135,7 @@ impl EventLoop {
         server.peers.flush_forwarded();
         self.deliver(server, now);
         let deadline = loop {
-            // A server whose directory is reported as an older copy neither receives nor sends.
-            if server.local.running().is_none() || server.local.is_reported_rolled_back() {
+            if server.local.running().is_none() {
                 server.inbox.drain();
                 self.service.end_waits(server, now);
                 self.deliver(server, now);

@@ -68,9 +68,6 @@ impl Host for Server {
     /// Why this server serves no client, if it is none of the cluster's. Requests must not wait for
     /// it to hear of a leader: other servers know one.
     fn unavailable_reason(&self) -> Option<String> {
-        if let Some(text) = self.local.rollback_report() {
-            return Some(text);
-        }
         let id = self.local.me.id;
         match &self.local.phase {
             Phase::Bootstrapping(runner) => match runner.step() {

@@ -84,14 +84,12 @@ impl LocalMember {
             join_targets: &self.join_targets,
             timing: self.settings.timing,
             level: self.level(),
-            is_reported_rolled_back: self.is_reported_rolled_back(),
         }
     }
 
     /// The identity, and the recorded epochs of the peers. `None` once its directory is closed.
     pub(super) fn identity_and_epochs(&mut self) -> Option<(LocalServer<'_>, &mut PeerEpochs)> {
-        let LocalServer { me, epoch, cluster_id, timing, level, is_reported_rolled_back, .. } =
-            self.identity();
+        let LocalServer { me, epoch, cluster_id, timing, level, .. } = self.identity();
         let (node, data_dir) = match &mut self.phase {
             Phase::Bootstrapping(runner) => (None, runner.data_dir_mut()),
             Phase::Running(running) => {
@@ -110,7 +108,6 @@ impl LocalMember {
             join_targets: &self.join_targets,
             timing,
             level,
-            is_reported_rolled_back,
         };
         Some((identity, data_dir.peer_epochs_mut()))
     }
@@ -240,14 +237,7 @@ impl LocalMember {
 
     /// How far this server's data directory has come.
     pub(super) fn epoch(&self) -> DirEpoch {
-        let term = match &self.phase {
-            Phase::Running(running) => running.node().durable_term(),
-            Phase::Bootstrapping(runner) => {
-                let reports = runner.data_dir().rollback_reports();
-                reports.and_then(|reports| reports.term).unwrap_or_default()
-            }
-            Phase::Stopped => Term(0),
-        };
+        let term = self.node().map_or(Term(0), Node::durable_term);
         DirEpoch { boot_id: self.boot_id, term }
     }
 
@@ -286,24 +276,5 @@ impl LocalMember {
     /// Whether these members list this server in no incarnation that it has had.
     pub(super) fn is_removed_from(&self, members: &Configuration) -> bool {
         !members.contains(self.me) && !self.previous().is_some_and(|it| members.contains(it))
-    }
-
-    /// Whether another server has reported this one's directory as an older copy. Then it neither
-    /// hears nor sends anything.
-    pub(super) fn is_reported_rolled_back(&self) -> bool {
-        self.data_dir().is_some_and(|data_dir| data_dir.rollback_reports().is_some())
-    }
-
-    /// Why this server takes no part though it has a log: which servers report its directory.
-    pub(super) fn rollback_report(&self) -> Option<String> {
-        let reports = &self.data_dir()?.rollback_reports()?.reports;
-        let by: Vec<&str> = reports.iter().map(|it| it.by.as_str()).collect();
-        let by = if by.is_empty() { "another server".to_owned() } else { by.join(" and ") };
-        Some(format!(
-            "{by} reported that the data directory of {} was rolled back to an older copy; this \
-             server does not serve clients or vote; see {}/accused",
-            self.me.id,
-            self.settings.data.display()
-        ))
     }
 }

@@ -110,8 +110,8 @@ pub use quorum_loss::prepare_forced_cluster;
 pub use quorum_loss::staging::{Pace, Staging};
 pub use quorum_loss::{
     FirstRevision, FirstRevisionError, NewClusterError, ReservedAddress, RestorePlan, Restored,
-    Salvaged, StoppedMember, long_revision_warning, prepare_recovery, restore, restore_imported,
-    restore_member, restore_with_history,
+    Salvaged, StoppedMember, first_term, long_revision_warning, prepare_recovery, restore,
+    restore_imported, restore_member, restore_with_history,
 };
 pub use taken_id::TakenId;
 pub use tls::StandaloneTls;

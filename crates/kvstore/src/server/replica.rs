@@ -5,12 +5,13 @@ use std::time::Duration;
 
 use raft::bootstrap::{ClusterInfo, InitialCluster};
 use raft::driver::{Clock, Driver};
-use raft::node::{Config as NodeConfig, Index, Node};
+use raft::node::{Config as NodeConfig, Index, Node, Term};
 use raft::replica::{Fatal, ReclaimOptions, Replica};
 use raft::storage::{DataDir, StartupState};
 
 use super::error::ServeError;
 use super::etcd_data::etcd_cluster_id;
+use super::quorum_loss::clock_term;
 use super::settings::Settings;
 use super::unapplied_auth::UnappliedAuth;
 use crate::comparison::Comparison;
@@ -47,6 +48,7 @@ impl RunningReplica {
     ) -> Result<Self, ServeError> {
         let identity = data_dir.identity();
         let mut config = NodeConfig::new(identity.member, identity.boot);
+        config.nonce = identity.nonce;
         let (raft, tick) = (&settings.config.raft, settings.tick.as_nanos().max(1));
         let ticks =
             |time: &Duration| u32::try_from(time.as_nanos().div_ceil(tick)).unwrap_or(u32::MAX);
@@ -67,6 +69,10 @@ impl RunningReplica {
             && identity.boot.0 == 1
             && status.snapshot.0 > 0
         {
+            // A directory from `etcdutl snapshot restore` is in the first term.
+            if status.term <= Term(1) || identity.recovery > 0 {
+                replica.raise_term(clock_term());
+            }
             replica.expect_no_leader();
         }
         let comparison =

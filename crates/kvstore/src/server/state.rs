@@ -21,7 +21,7 @@ use super::inbox::Inbox;
 use super::local::LocalMember;
 use super::meter::Meter;
 use super::peer::authorize::Authorizer;
-use super::peer::{OwnAddress, Peers, Relocation};
+use super::peer::{OwnAddress, Peers, Relocation, Rollback};
 use super::removal::Removal;
 use super::settings::Settings;
 use super::sync_policy::SyncPolicy;
@@ -44,6 +44,7 @@ pub(super) struct Server {
     pub(super) peers: Peers,
     pub(super) authorizer: Authorizer,
     pub(super) relocation: Relocation,
+    pub(super) rollback: Rollback,
     pub(super) own_address: OwnAddress,
     pub(super) removal: Removal,
     /// It accepts no more connections or requests.
@@ -86,6 +87,7 @@ impl Server {
             peers: Peers::with_hold(settings.level_hold),
             authorizer: Authorizer::new(config.tls.as_ref(), rejections.clone()),
             relocation: Relocation::default(),
+            rollback: Rollback::default(),
             own_address: OwnAddress::default(),
             removal: Removal::default(),
             is_stopping: false,

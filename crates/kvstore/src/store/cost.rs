@@ -64,7 +64,7 @@ impl Store {
                 COMPACTION_WORK + bytes / DROPPED_BYTES_PER_UNIT
             }
             Mutation::Compact(..) => COMPACTION_WORK,
-            Mutation::LargeTxn(_) => UNKNOWN_WORK,
+            Mutation::LargeTxn(_) | Mutation::SkipTo(_) => UNKNOWN_WORK,
             Mutation::Put(..)
             | Mutation::Delete(..)
             | Mutation::UploadPart(_)
@@ -224,6 +224,7 @@ impl Mutation<'_> {
             | Mutation::Grant(..)
             | Mutation::CheckpointLeases(_)
             | Mutation::RaiseLevel(_)
+            | Mutation::SkipTo(_)
             | Mutation::MarkMinute(_)
             | Mutation::SetAttributes(_)
             | Mutation::Auth(_)

@@ -214,6 +214,12 @@ impl Executor<'_> {
             Mutation::RaiseAlarm(alarm) => self.alarms.raise(alarm),
             Mutation::ClearAlarm(alarm) => self.alarms.clear(alarm),
             Mutation::Quota(ref change) => keyspace.change_quota(change),
+            Mutation::SkipTo(revision) => {
+                keyspace.skip_ahead(revision.0.saturating_sub(keyspace.revision().0).max(1));
+                // The lost writes may have renewed a lease, or ended a token.
+                keyspace.leases_mut().drop_checkpoints();
+                Arc::make_mut(self.auth).drop_tokens();
+            }
         }
         Ok(WriteOutcome::Recorded)
     }

@@ -54,6 +54,9 @@ pub enum Extension {
     ClearAlarm(Alarm),
     /// Changes the quota of a prefix.
     Quota(QuotaChange),
+    /// Continues at this revision, or else at the next one, after the members may have lost writes.
+    /// Only a leader proposes it.
+    SkipTo(Revision),
 }
 
 impl Extension {
@@ -80,6 +83,7 @@ impl Extension {
             | Extension::RaiseAlarm(_)
             | Extension::ClearAlarm(_) => FeatureLevel::LARGE,
             Extension::Quota(_) => FeatureLevel::PURGE,
+            Extension::SkipTo(_) => FeatureLevel::FENCES,
         }
     }
 
@@ -97,6 +101,7 @@ impl Extension {
             | Extension::UploadPart(_)
             | Extension::LargeTxn(_)
             | Extension::RaiseAlarm(_)
+            | Extension::SkipTo(_)
             | Extension::ClearAlarm(_) => Ok(()),
         }
     }
@@ -123,6 +128,7 @@ impl fmt::Display for Extension {
             Extension::RaiseAlarm(alarm) => write!(formatter, "raise {alarm}"),
             Extension::ClearAlarm(alarm) => write!(formatter, "clear {alarm}"),
             Extension::Compact(revision) => write!(formatter, "compact {revision}"),
+            Extension::SkipTo(revision) => write!(formatter, "skip to revision {revision}"),
             Extension::SetClientUrls(member, urls) => {
                 write!(formatter, "client URLs of {}: {urls}", Words(member.id.as_bytes()))
             }

@@ -74,6 +74,8 @@ pub enum Mutation<'a> {
     ClearAlarm(Alarm),
     /// Changes the quota of a prefix.
     Quota(Box<QuotaChange>),
+    /// Raises the revision past those of lost writes, and begins a new history there.
+    SkipTo(Revision),
 }
 
 /// The kinds of compactions.
@@ -169,6 +171,7 @@ impl Mutation<'_> {
             | Mutation::Expire(_)
             | Mutation::CheckpointLeases(_)
             | Mutation::RaiseLevel(_)
+            | Mutation::SkipTo(_)
             | Mutation::MarkMinute(_)
             | Mutation::SetAttributes(_) => Class::Maintenance,
             Mutation::Put(..)
@@ -201,6 +204,7 @@ impl Mutation<'_> {
             | Mutation::Expire(_)
             | Mutation::Compact(..)
             | Mutation::RaiseLevel(_)
+            | Mutation::SkipTo(_)
             | Mutation::MarkMinute(_) => true,
             // Keep-alives wait for resets, and for the checkpoints before them in the log.
             Mutation::CheckpointLeases(_) => true,
@@ -267,6 +271,7 @@ impl From<Extension> for Mutation<'_> {
             Extension::RaiseAlarm(alarm) => Mutation::RaiseAlarm(alarm),
             Extension::ClearAlarm(alarm) => Mutation::ClearAlarm(alarm),
             Extension::Quota(change) => Mutation::Quota(Box::new(change)),
+            Extension::SkipTo(revision) => Mutation::SkipTo(revision),
         }
     }
 }

@@ -19,6 +19,10 @@ use crate::store::codec::{self, DecodeError};
 /// a peer sends [`Relayed`].
 pub const RELAY_HELLO: u64 = 1 << 16;
 
+/// The request ID of a peer's hello if that peer listens at its listed address. If it cannot be
+/// dialed all the same, it is sent messages on this connection.
+pub const DUPLEX_HELLO: u64 = 1 << 17;
+
 /// The longest frame of these messages, and of the responses to them.
 pub const RELAY_FRAME_BYTES_MAX: u32 = 1024;
 

@@ -9,6 +9,8 @@ pub struct Config {
     pub me: Member,
     /// This start of it.
     pub boot: Boot,
+    /// The random number of this start, which its peers know from their handshakes.
+    pub nonce: u64,
     /// Ticks between a leader's heartbeats.
     pub heartbeat_ticks: u32,
     /// The shortest election timeout, in ticks. For this long after hearing from a leader a
@@ -61,6 +63,7 @@ impl Config {
         Self {
             me,
             boot,
+            nonce: 0,
             heartbeat_ticks: Self::TICKS_PER_HEARTBEAT,
             election_ticks_min: 10 * Self::TICKS_PER_HEARTBEAT,
             election_ticks_max: 20 * Self::TICKS_PER_HEARTBEAT,

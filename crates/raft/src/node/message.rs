@@ -149,6 +149,19 @@ pub enum Message {
         /// the transfer was given up.
         last: Position,
     },
+    /// Like `PreVoteGranted`, from a voter on which the candidate's start does not count.
+    PreVoteGrantedIfUnanimous {
+        /// The campaign that was asked about.
+        campaign: Term,
+    },
+    /// Like `VoteGranted`, from a voter on which the candidate's start does not count. The
+    /// candidate may use this vote only if all voters vote for it.
+    VoteGrantedIfUnanimous,
+    /// "I cannot count this member; record its start."
+    StartRequest {
+        /// The member.
+        member: Member,
+    },
 }
 
 /// Why a server campaigns.
@@ -185,6 +198,9 @@ impl Message {
             Message::ReadIndexRequest { .. } => "ReadIndexRequest",
             Message::ReadIndexResponse { .. } => "ReadIndexResponse",
             Message::TimeoutNow { .. } => "TimeoutNow",
+            Message::PreVoteGrantedIfUnanimous { .. } => "PreVoteGrantedIfUnanimous",
+            Message::VoteGrantedIfUnanimous => "VoteGrantedIfUnanimous",
+            Message::StartRequest { .. } => "StartRequest",
         }
     }
 }

@@ -55,7 +55,8 @@ pub use election::TransferError;
 pub use events::{CampaignBlocker, DamageEvent, Event, StepDown, VoteKind, VoteRefusal};
 pub use membership::{
     AddressUrls, Change, ChangeError, Configuration, ConfigurationError, ConfigurationParts,
-    Learner, LearnerPlan, Reservation, ReservationChange, ReservedRole, Voter,
+    Learner, LearnerPlan, RecordedStart, Reservation, ReservationChange, ReservedRole, Start,
+    Voter,
 };
 pub use message::{CampaignReason, Envelope, Message};
 pub use quorum::{Quorum, VoteResult, majority};
@@ -150,6 +151,10 @@ pub struct Node {
     membership: Membership,
     /// The new incarnations of all voters, until one of them leads.
     replacements: Option<Configuration>,
+    /// The commands with which that leader begins its term.
+    first_commands: Vec<Payload>,
+    /// The start from which the messages of each other server come.
+    starts: BTreeMap<Member, Start>,
     durability: Durability,
     disk: DiskLatency,
     repair: Repair,
@@ -245,12 +250,12 @@ impl Node {
                 return self.on_pre_vote_request(from, *campaign, *last);
             }
             Message::PreVoteGranted { campaign } => {
-                return self.on_vote_answer(
-                    from,
-                    *campaign,
-                    VoteKind::PreVote,
-                    VoteAnswer::Granted,
-                );
+                let answer = VoteAnswer::Granted;
+                return self.on_vote_answer(from, *campaign, VoteKind::PreVote, answer);
+            }
+            Message::PreVoteGrantedIfUnanimous { campaign } => {
+                let answer = VoteAnswer::GrantedIfUnanimous;
+                return self.on_vote_answer(from, *campaign, VoteKind::PreVote, answer);
             }
             // A refusal carries the term of its sender. If that is later, it is adopted.
             Message::PreVoteRefused { campaign } if term <= mine => {
@@ -295,6 +300,9 @@ impl Node {
             Message::VoteGranted => {
                 self.on_vote_answer(from, term, VoteKind::Vote, VoteAnswer::Granted)
             }
+            Message::VoteGrantedIfUnanimous => {
+                self.on_vote_answer(from, term, VoteKind::Vote, VoteAnswer::GrantedIfUnanimous)
+            }
             Message::VoteRefused => {
                 self.on_vote_answer(from, term, VoteKind::Vote, VoteAnswer::Refused)
             }
@@ -332,10 +340,12 @@ impl Node {
                 self.on_read_index_response(boot, counter, index);
             }
             Message::TimeoutNow { last } => self.on_timeout_now(from, last),
+            Message::StartRequest { member } => _ = self.append_starts(Some(member)),
             // They only carry a term, which is adopted by now.
             Message::StaleTerm
             | Message::PreVoteRequest { .. }
             | Message::PreVoteGranted { .. }
+            | Message::PreVoteGrantedIfUnanimous { .. }
             | Message::PreVoteRefused { .. } => {}
             // Answered before terms are compared.
             Message::RepairRequest { .. } | Message::RepairResponse { .. } => {}

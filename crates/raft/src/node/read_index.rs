@@ -223,7 +223,7 @@ impl Node {
 
     /// Ends all reads that a quorum has confirmed.
     pub(super) fn confirm_reads(&mut self) {
-        let Role::Leader(leader) = &mut self.role else { return };
+        let Role::Leader(leader) = &self.role else { return };
         let heartbeat_seq = leader.pending_reads.heartbeat_seq;
         let me = self.config.me;
         let acked = |voter: &Voter| match leader.progress.get(&voter.member) {
@@ -231,7 +231,8 @@ impl Node {
             None if voter.member == me => heartbeat_seq,
             None => 0,
         };
-        let acked = self.membership.current().quorum().reached(acked).unwrap_or(0);
+        let acked = self.reached_by_quorum(acked);
+        let Role::Leader(leader) = &mut self.role else { return };
         for (index, waiter) in leader.pending_reads.take_confirmed(acked) {
             match waiter {
                 ReadWaiter::Local(id) => self.reads.push(ReadEnded { id, outcome: Ok(index) }),
@@ -253,7 +254,7 @@ impl Node {
     }
 
     pub(super) fn on_read_index_request(&mut self, from: Member, boot: Boot, counter: u64) {
-        let Role::Leader(leader) = &mut self.role else { return };
+        let Role::Leader(leader) = &self.role else { return };
         // A server that is not sent the log cannot have learned from it who leads.
         if !leader.progress.contains_key(&from) {
             return;
@@ -261,9 +262,9 @@ impl Node {
         // The follower was in this term after its reads began, and so is this server. If the two
         // are a quorum, no later leader was elected before the reads began.
         let is_witness = |voter: &Voter| voter.member == from || voter.member == self.config.me;
-        if self.commit >= leader.term_start && self.membership.current().quorum().has(is_witness) {
+        if self.commit >= leader.term_start && self.is_quorum(is_witness) {
             self.send(from, Message::ReadIndexResponse { boot, counter, index: self.commit });
-        } else {
+        } else if let Role::Leader(leader) = &mut self.role {
             leader.pending_reads.queue(ReadWaiter::Remote { member: from, boot, counter });
         }
     }

@@ -150,6 +150,8 @@ impl Node {
             disk: DiskLatency::default(),
             membership: Membership::new((base.index, configuration), configurations),
             replacements: None,
+            first_commands: Vec::new(),
+            starts: BTreeMap::new(),
             durability: Durability::restore(last.index, hard_state),
             role: Role::Follower(follower_of_nobody()),
             repair: Repair::new(corrupt),

@@ -4,7 +4,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use super::election::Transfer;
+use super::election::{Transfer, VoteAnswer};
 use super::membership::Reconfiguration;
 use super::read_index::{FollowerReads, PendingReads};
 use super::replication::{PostponedAppends, Progress};
@@ -57,7 +57,7 @@ pub(super) struct Campaign {
     /// The term of the campaign; the current one for a candidate, the next for a pre-candidate.
     pub(super) term: Term,
     /// Each voter's answer; the first one counts.
-    pub(super) votes: BTreeMap<Member, bool>,
+    pub(super) votes: BTreeMap<Member, VoteAnswer>,
     /// Ticks without a leader when the campaign began.
     pub(super) silent_ticks: u32,
     pub(super) timer: ElectionTimer,
@@ -70,6 +70,8 @@ pub(super) struct Leader {
     pub(super) progress: BTreeMap<Member, Progress>,
     /// The index of the empty entry of its own term.
     pub(super) term_start: Index,
+    /// No majority has dialed this start, so it was elected unanimously, and may be a copy.
+    pub(super) is_undialed: bool,
     pub(super) heartbeat_elapsed: u32,
     pub(super) pending_reads: PendingReads,
     /// Last index and bytes of each batch of proposals that is not committed.

@@ -1,7 +1,10 @@
 //! Changes of the membership and of its reservations.
 
 use super::{Completion, Replica, Token};
-use crate::node::{AddressUrls, Change, Index, Member, ProposeError, ReservationChange};
+use crate::node::{
+    AddressUrls, Change, Configuration, Index, Member, Payload, ProposeError, ReservationChange,
+    Start, Term,
+};
 use crate::state_machine::StateMachine;
 
 impl<M: StateMachine> Replica<M> {
@@ -31,6 +34,36 @@ impl<M: StateMachine> Replica<M> {
     /// See [`Node::record_urls`](crate::node::Node::record_urls).
     pub fn record_urls(&mut self, urls: Vec<AddressUrls>) -> bool {
         self.node.record_urls(urls)
+    }
+
+    /// See [`Node::raise_term`](crate::node::Node::raise_term).
+    pub fn raise_term(&mut self, term: Term) {
+        self.node.raise_term(term);
+    }
+
+    /// See [`Node::on_start`](crate::node::Node::on_start).
+    pub fn on_start(&mut self, member: Member, start: Start) {
+        self.node.on_start(member, start);
+    }
+
+    /// See [`Node::record_starts`](crate::node::Node::record_starts).
+    pub fn record_starts(&mut self) -> bool {
+        self.node.record_starts()
+    }
+
+    /// See [`Node::replace_incarnation`](crate::node::Node::replace_incarnation).
+    pub fn replace_incarnation(&mut self, member: Member) -> bool {
+        self.node.replace_incarnation(member)
+    }
+
+    /// See [the method of the node](crate::node::Node::set_replacements_after_rollback).
+    pub fn set_replacements_after_rollback(
+        &mut self,
+        replacements: Configuration,
+        term: Term,
+        commands: Vec<Payload>,
+    ) {
+        self.node.set_replacements_after_rollback(replacements, term, commands);
     }
 
     fn track_change(&mut self, token: Token, begun: Result<Index, ProposeError>) {

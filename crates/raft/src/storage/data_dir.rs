@@ -11,12 +11,11 @@ use super::atomic_file::{lock_data_dir, replace_file};
 use super::data_loss_marker::{read_data_loss_marker, write_data_loss_marker};
 use super::identity::{Identity, IdentityError, IdentityFile, Stage};
 use super::peer_epochs::{self, PeerEpochs};
-use super::rollback_reports::{self, RollbackReports};
 use super::unreadable_segments::{
     UnreadableSegments, clear_unreadable_segments, unreadable_segments,
 };
 use crate::bootstrap::InitialCluster;
-use crate::node::{Incarnation, Member, NodeId, Term};
+use crate::node::{Incarnation, Member, NodeId};
 
 mod error;
 mod initialize;
@@ -32,6 +31,8 @@ pub(super) const REPLACED_IDENTITY_PREFIX: &str = "identity.before-";
 pub(super) const RECOVERY_DIR_PREFIX: &str = "recovered-";
 /// Exists from the first step of a restore to the last, which renames it to the identity.
 pub(super) const RESTORE_MARKER: &str = "restoring";
+/// Release 0.1.2 and earlier ones left this file if a peer reported a rollback.
+const ROLLBACK_REPORT: &str = "accused";
 pub(super) const LOG: &str = "log";
 pub(super) const SNAPSHOTS: &str = "snapshots";
 
@@ -49,8 +50,6 @@ pub struct DataDir {
     /// What the identity's stage speaks of.
     initial_cluster: Option<InitialCluster>,
     peer_epochs: PeerEpochs,
-    /// Who takes this directory for an older copy; `None` if nobody does.
-    rollback_reports: Option<RollbackReports>,
     lock: Arc<wal::Lock>,
 }
 
@@ -88,12 +87,10 @@ impl DataDir {
             let (found, wanted) = (initial_cluster.name.clone(), wanted.to_string());
             return Err(DataDirError::OtherCluster { path: disk.path(""), found, wanted });
         }
-        let rollback_reports = rollback_reports::read(active_dir.as_ref()).map_err(|source| {
-            DataDirError::Io { path: active_dir.path(rollback_reports::NAME), source }
-        })?;
         // From here on it is the right directory: this start counts.
         identity.count_start(draw().0)?;
         clear_unfinished_recovery(disk.as_ref(), identity.identity().recovery)?;
+        act_on_rollback_report(active_dir.as_ref(), &mut identity, draw)?;
         let peer_epochs = PeerEpochs::open(active_dir.as_ref());
         Ok(Self {
             root: disk,
@@ -101,7 +98,6 @@ impl DataDir {
             identity,
             initial_cluster,
             peer_epochs,
-            rollback_reports,
             lock: Arc::new(lock),
         })
     }
@@ -146,40 +142,6 @@ impl DataDir {
         let io = |source| DataDirError::Io { path: path.clone(), source };
         write_data_loss_marker(self.active_dir.as_ref(), account).map_err(io)?;
         Ok(DataDirError::LostHistory { path: self.active_dir.path(""), what: account.to_string() })
-    }
-
-    /// Who takes this directory for an older copy of what it was, though no second member has said
-    /// so yet. As long as there is such a report, its server takes no part.
-    #[must_use]
-    pub fn rollback_reports(&self) -> Option<&RollbackReports> {
-        self.rollback_reports.as_ref()
-    }
-
-    /// Another server says that this directory, in which `term` is durable, is an older copy. The
-    /// word of two members settles it, see [`mark_rolled_back`](Self::mark_rolled_back), and that
-    /// of one where there is no other; before that it is noted, durably, and this server takes no
-    /// part.
-    ///
-    /// # Errors
-    /// The disk failed.
-    pub fn record_rollback_report(
-        &mut self,
-        by: NodeId,
-        account: &str,
-        term: Term,
-        others: usize,
-    ) -> Result<DataDirError, DataDirError> {
-        let found = RollbackReports { term: Some(term), ..RollbackReports::default() };
-        let rollback_reports = self.rollback_reports.get_or_insert(found);
-        rollback_reports.add(by, account);
-        let path = self.active_dir.path(rollback_reports::NAME);
-        let io = |source| DataDirError::Io { path: path.clone(), source };
-        rollback_reports::write(self.active_dir.as_ref(), rollback_reports).map_err(io)?;
-        let what = format!("{by} reports: {account}");
-        if rollback_reports.reports.len() >= others.min(2) {
-            return self.mark_rolled_back(&what);
-        }
-        Ok(DataDirError::ReportedRolledBack { path, what })
     }
 
     /// Makes durable that this server has another incarnation, with the same log, term and vote. As
@@ -278,6 +240,24 @@ fn clear_unfinished_recovery(disk: &dyn Disk, recovery: u32) -> Result<(), DataD
         Ok(())
     };
     forget().map_err(|source| DataDirError::Io { path: disk.path(""), source })
+}
+
+/// Gives up the incarnation of a directory that an earlier release has marked as rolled back.
+fn act_on_rollback_report(
+    disk: &dyn Disk,
+    identity: &mut IdentityFile,
+    draw: impl FnOnce() -> Incarnation,
+) -> Result<(), DataDirError> {
+    let io = |source| DataDirError::Io { path: disk.path(ROLLBACK_REPORT), source };
+    if !disk.list().map_err(io)?.iter().any(|name| name == ROLLBACK_REPORT) {
+        return Ok(());
+    }
+    if !matches!(identity.identity().stage, Stage::Member { .. }) {
+        let what = "a peer has reported that the directory was rolled back".to_owned();
+        return Err(DataDirError::LostHistory { path: disk.path(""), what });
+    }
+    identity.reincarnate(identity.identity().member.incarnation.after_rollback(draw().0))?;
+    disk.remove(ROLLBACK_REPORT).and_then(|()| disk.sync()).map_err(io)
 }
 
 /// The name under which the identity is kept that a recovery replaces.

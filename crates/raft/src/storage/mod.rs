@@ -11,7 +11,6 @@
 //! stopped-at  the `Floor`: how far the log was committed when the server stopped or crashed
 //! log/        the write-ahead log
 //! boots       the latest start of each other server that was seen
-//! accused     only after another server took this directory for an older copy: who, and why
 //! suspect     only after a read of the log failed: segments that the next start reads in full
 //! lost-history    only after a lossy repair: the server must not start with what is left
 //! stale-address   only after the cluster has changed this server's address: the configured one
@@ -44,7 +43,6 @@ mod presence;
 mod quarantine;
 mod quorum_loss;
 mod reserved_space;
-mod rollback_reports;
 mod segment_prealloc;
 mod snapshot_export;
 mod snapshot_file;
@@ -82,7 +80,6 @@ pub use quorum_loss::{
     StoppedState, StreamedState, restore_loaded, restore_member, restore_staged_member,
     restore_streamed,
 };
-pub use rollback_reports::{RollbackReport, RollbackReports};
 pub use snapshot_export::{
     CORRUPT_RANGES_MAX, CorruptRange, SnapshotFile, SnapshotMetadata, SnapshotWriter,
 };

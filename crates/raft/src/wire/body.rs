@@ -8,7 +8,8 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize, Serializer};
 
 use crate::node::{
-    Boot, CampaignReason, Entry, EntryKind, Index, Message, Payload, Position, SnapshotId, Term,
+    Boot, CampaignReason, Entry, EntryKind, Index, Member, Message, Payload, Position, SnapshotId,
+    Term,
 };
 use crate::replica::SnapshotMessage;
 
@@ -80,6 +81,13 @@ pub enum MessageBody<'a> {
     SnapshotRequest {
         after: Index,
     },
+    PreVoteGrantedIfUnanimous {
+        campaign: Term,
+    },
+    VoteGrantedIfUnanimous,
+    StartRequest {
+        member: Member,
+    },
 }
 
 /// Entries follow each other, so only the first one's place is told, by `previous`.
@@ -136,6 +144,11 @@ impl<'m> MessageBody<'m> {
             Message::PreVoteRefused { campaign } => MessageBody::PreVoteRefused { campaign },
             Message::VoteRequest { last, reason } => MessageBody::VoteRequest { last, reason },
             Message::VoteGranted => MessageBody::VoteGranted,
+            Message::PreVoteGrantedIfUnanimous { campaign } => {
+                MessageBody::PreVoteGrantedIfUnanimous { campaign }
+            }
+            Message::VoteGrantedIfUnanimous => MessageBody::VoteGrantedIfUnanimous,
+            Message::StartRequest { member } => MessageBody::StartRequest { member },
             Message::VoteRefused => MessageBody::VoteRefused,
             Message::Append { previous, ref entries, commit, heartbeat_seq } => {
                 let entries = entries.iter().map(EntryBody::new).collect();
@@ -184,6 +197,11 @@ impl<'m> MessageBody<'m> {
             MessageBody::PreVoteRefused { campaign } => Message::PreVoteRefused { campaign },
             MessageBody::VoteRequest { last, reason } => Message::VoteRequest { last, reason },
             MessageBody::VoteGranted => Message::VoteGranted,
+            MessageBody::PreVoteGrantedIfUnanimous { campaign } => {
+                Message::PreVoteGrantedIfUnanimous { campaign }
+            }
+            MessageBody::VoteGrantedIfUnanimous => Message::VoteGrantedIfUnanimous,
+            MessageBody::StartRequest { member } => Message::StartRequest { member },
             MessageBody::VoteRefused => Message::VoteRefused,
             MessageBody::Append { previous, commit, heartbeat_seq, entries } => {
                 let mut index = previous.index;

@@ -15,7 +15,10 @@ pub fn envelope(envelope: &Envelope) -> String {
     let Envelope { from, to, term, message } = envelope;
     let details = match message {
         Message::PreVoteRequest { campaign, last } => format!("campaign={campaign} last={last}"),
-        Message::PreVoteGranted { campaign } | Message::PreVoteRefused { campaign } => {
+        Message::StartRequest { member } => member.id.to_string(),
+        Message::PreVoteGranted { campaign }
+        | Message::PreVoteGrantedIfUnanimous { campaign }
+        | Message::PreVoteRefused { campaign } => {
             format!("campaign={campaign}")
         }
         Message::VoteRequest { last, reason: CampaignReason::ElectionTimeout }
@@ -25,7 +28,10 @@ pub fn envelope(envelope: &Envelope) -> String {
         Message::VoteRequest { last, reason: CampaignReason::Transfer } => {
             format!("last={last} by transfer")
         }
-        Message::VoteGranted | Message::VoteRefused | Message::StaleTerm => String::new(),
+        Message::VoteGranted
+        | Message::VoteGrantedIfUnanimous
+        | Message::VoteRefused
+        | Message::StaleTerm => String::new(),
         Message::Append { previous, entries, commit, heartbeat_seq } => {
             let entries: Vec<String> = entries.iter().map(entry).collect();
             format!(

@@ -94,10 +94,12 @@ fn indexes_of(message: &Message) -> (Option<u64>, Option<u64>) {
 fn kind_of(message: &Message) -> &'static str {
     match message {
         Message::PreVoteRequest { .. } => "pre-vote-request",
-        Message::PreVoteGranted { .. } => "pre-vote-granted",
+        Message::PreVoteGranted { .. } | Message::PreVoteGrantedIfUnanimous { .. } => {
+            "pre-vote-granted"
+        }
         Message::PreVoteRefused { .. } => "pre-vote-refused",
         Message::VoteRequest { .. } => "vote-request",
-        Message::VoteGranted => "vote-granted",
+        Message::VoteGranted | Message::VoteGrantedIfUnanimous => "vote-granted",
         Message::VoteRefused => "vote-refused",
         Message::Append { entries, .. } if entries.is_empty() => "heartbeat",
         Message::Append { .. } => "append",
@@ -110,6 +112,7 @@ fn kind_of(message: &Message) -> &'static str {
         Message::SnapshotOffer { .. } => "snapshot-offer",
         Message::TimeoutNow { .. } => "timeout-now",
         Message::AppendAcceptedInPart { .. }
+        | Message::StartRequest { .. }
         | Message::RepairRequest { .. }
         | Message::RepairResponse { .. }
         | Message::SnapshotRequest { .. } => "other",

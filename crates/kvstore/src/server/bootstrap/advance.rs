@@ -68,12 +68,6 @@ impl Server {
     /// Takes the next steps towards a cluster, as far as they go without news.
     pub(crate) fn advance_bootstrap(&mut self) -> Result<(), ServeError> {
         loop {
-            if let Some(text) = self.local.rollback_report() {
-                if !std::mem::replace(&mut self.bootstrap.has_reported_rollback, true) {
-                    self.events.warn("rolled-back", text);
-                }
-                return Ok(());
-            }
             let Phase::Bootstrapping(runner) = &mut self.local.phase else { return Ok(()) };
             match runner.advance(&self.settings.log)? {
                 Progress::Ready => return self.start_replica(),

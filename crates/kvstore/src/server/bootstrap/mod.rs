@@ -18,8 +18,6 @@ pub(super) struct BootstrapState {
     joined: Rc<Notify>,
     /// The last step that could not be finished, so that its event is emitted once.
     last_reported_step: Option<NextStep>,
-    /// An event has said that another server reports this directory as rolled back.
-    has_reported_rollback: bool,
     /// A server that could not be authorized has claimed that its cluster lists this one.
     is_discovery_postponed: bool,
     /// This very process has created its cluster, and is its only member.

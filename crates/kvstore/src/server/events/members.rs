@@ -13,11 +13,13 @@ pub(super) fn changed(index: Index, configuration: &Configuration) -> Record {
         Field::Servers(voters.iter().map(|voter| voter.member.id).collect())
     };
     let learners = configuration.learners().iter().map(|learner| learner.member.id);
+    let starts = configuration.starts().iter().map(|start| start.member.id);
     event("members")
         .field("index", index)
         .field("voters", ids(configuration.voters()))
         .field("outgoing", ids(configuration.outgoing()))
         .field("learners", Field::Servers(learners.collect()))
+        .field("starts", Field::Servers(starts.collect()))
         .line("members", format!("set by entry {index}: {}", roles(configuration)))
 }
 
@@ -42,6 +44,8 @@ fn roles(configuration: &Configuration) -> String {
             }
         }
     }));
+    let starts = Vec::from_iter(configuration.starts().iter().map(|start| start.member.id));
+    parts.extend((!starts.is_empty()).then(|| format!("recorded starts of {}", Names(&starts))));
     parts.join("; ")
 }
 

@@ -29,7 +29,7 @@ use crate::tls::is_tls_record;
 use crate::transport::buffered_socket::BufferedSocket;
 use crate::wire::frame::{self, Frame, FrameError, HANDSHAKE_FRAME_BYTES_MAX};
 use crate::wire::handshake::{ClusterClaim, Refused, RefusedReason, Role, level_of_version};
-use crate::wire::relay::{Directions, RELAY_HELLO, Relayed, fingerprint};
+use crate::wire::relay::{DUPLEX_HELLO, Directions, RELAY_HELLO, Relayed, fingerprint};
 use crate::wire::texts::TLS_REQUIRED;
 use crate::wire::{Message, PROTOCOL_VERSION_MAX};
 
@@ -467,7 +467,11 @@ fn identify(server: &SharedServer, opened: &Opened) -> Result<(u16, Accepted), R
         Role::Peer(hello) if opened.begins_relay() => {
             Accepted::Relay(server.check_hello(&hello, level)?)
         }
-        Role::Peer(hello) => Accepted::Peer(server.check_hello(&hello, level)?),
+        Role::Peer(hello) => {
+            let mut session = server.check_hello(&hello, level)?;
+            session.is_duplex = opened.first.as_ref().is_ok_and(|it| it.request_id == DUPLEX_HELLO);
+            Accepted::Peer(session)
+        }
         Role::Snapshots(hello) => {
             let session = server.check_hello(&hello, level)?;
             server.peers.check_snapshot_connections()?;

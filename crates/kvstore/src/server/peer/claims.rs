@@ -9,8 +9,10 @@ use raft::node::{Member, Node};
 use tokio::task::{JoinHandle, spawn_local};
 use tokio::time::sleep;
 
-use super::Peers;
-use super::dial::{self, Purpose};
+use super::dial::{self, ConnectError, Handshaken, Purpose};
+use super::join_requests::JoinRequest;
+use super::open_connection::OpenConnection;
+use super::{Peers, inbound};
 use crate::server::local::LocalMember;
 use crate::server::state::SharedServer;
 use crate::service::{Host, awaited_members};
@@ -18,9 +20,15 @@ use crate::service::{Host, awaited_members};
 /// The pause between two checks for a server that may claim a reservation.
 const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
+/// How long a server must have requested to join before it may do so without being reached.
+const UNDIALED_CLAIM_AFTER: Duration = Duration::from_secs(5);
+
+/// The pause before each dial to a reserved address from which no server requests to join.
+const INVITE_INTERVAL: Duration = Duration::from_secs(2);
+
 /// Runs for as long as the server does.
 pub(crate) async fn run(server: SharedServer) {
-    let mut last_logged = None;
+    let (mut last_logged, mut invitations) = (None, Invitations::default());
     // The dials run in parallel, so that one slow lookup delays no other server.
     let mut dials = BTreeMap::<Member, JoinHandle<()>>::new();
     loop {
@@ -36,25 +44,93 @@ pub(crate) async fn run(server: SharedServer) {
             let start = || spawn_local(async move { claim(&server, member, &at).await });
             dials.entry(member).or_insert_with(start);
         }
+        invitations.send(&server);
         server.borrow_mut().record_configured_urls();
+        server.borrow_mut().record_starts();
         sleep(CHECK_INTERVAL).await;
     }
 }
 
 /// A request to join proves nothing about the address that it states, so the leader dials that
-/// address. A server with a wrong or unreachable address then does not use up the reservation.
+/// address. If another program or server responds there, the request does not use up the
+/// reservation. If nothing responds for a while, the server joins over its own connection.
 async fn claim(server: &SharedServer, member: Member, at: &ServerAddr) {
-    let Ok(reached) = dial::connect(server, Some(at), &at.address, Purpose::Raft).await else {
-        return;
+    let level = match dial::connect(server, Some(at), &at.address, Purpose::Raft).await {
+        Ok(Handshaken { socket, session, .. }) => {
+            socket.close();
+            (session.member == member && session.cluster.is_none()).then_some(session.level)
+        }
+        Err(ConnectError::NobodyListens | ConnectError::Unreachable(_)) => {
+            let server = server.borrow();
+            let request = server.peers.join_request(member.id).filter(|it| {
+                let session = &it.connection.session;
+                (session.member, session.cluster, session.is_duplex) == (member, None, true)
+                    && it.since.elapsed() > UNDIALED_CLAIM_AFTER
+            });
+            request.map(JoinRequest::level)
+        }
+        Err(_) => None,
     };
-    reached.socket.close();
     let server = &mut *server.borrow_mut();
-    let is_claimant = reached.session.member == member && reached.session.cluster.is_none();
-    if is_claimant
-        && server.check_level_of(member.id, reached.session.level).is_ok()
+    if level.is_some_and(|level| server.check_level_of(member.id, level).is_ok())
         && server.replica_mut().is_some_and(|it| it.claim_reservation(member, &at.address))
     {
         server.inbox.wake();
+    }
+}
+
+/// The leader's connections to reserved addresses, for servers that cannot dial it. Over such a
+/// connection, the server learns of the cluster and requests to join.
+#[derive(Default)]
+struct Invitations(BTreeMap<String, JoinHandle<()>>);
+
+impl Invitations {
+    fn send(&mut self, server: &SharedServer) {
+        let local = &server.borrow().local;
+        let reservations =
+            local.as_leader().map_or(&[][..], |it| it.configuration().reservations());
+        self.0.retain(|address, task| {
+            let is_reserved = reservations.iter().any(|it| it.address == *address);
+            if !is_reserved {
+                task.abort();
+            }
+            is_reserved
+        });
+        for address in reservations.iter().map(|it| &it.address) {
+            let invite = || spawn_local(invite(Rc::clone(server), address.clone()));
+            self.0.entry(address.clone()).or_insert_with(invite);
+        }
+    }
+}
+
+async fn invite(server: SharedServer, address: String) {
+    loop {
+        sleep(INVITE_INTERVAL).await;
+        if server.borrow().peers.join_requests().any(|it| it.address == address) {
+            continue;
+        }
+        let connected = dial::connect(&server, None, &address, Purpose::Raft).await;
+        let Ok(Handshaken { socket, session, certificate, mut input, .. }) = connected else {
+            continue;
+        };
+        let invitation = Invitation(&server, OpenConnection::new(socket, session, certificate));
+        let status = server.borrow().local.bootstrap_status();
+        if let Some(status) = status.filter(|_| invitation.1.session.cluster.is_none()) {
+            invitation.1.send_bootstrap_status(&status);
+            let _ = inbound::read_messages(&server, &invitation.1, &mut input, &mut None).await;
+        }
+    }
+}
+
+/// Ends the connection of an invitation, also if its task is aborted.
+struct Invitation<'a>(&'a SharedServer, Rc<OpenConnection>);
+
+impl Drop for Invitation<'_> {
+    fn drop(&mut self) {
+        self.1.socket.close();
+        if let Ok(mut server) = self.0.try_borrow_mut() {
+            server.peers.join_requests.remove(&self.1);
+        }
     }
 }
 

@@ -21,6 +21,7 @@ use super::other_program::OtherProgram;
 use super::snapshot_channel::SnapshotChannel;
 use crate::forward;
 use crate::metrics::{Histogram, PeerTraffic};
+use crate::peer_identity::SILENCE_MAX;
 use crate::server::meter::round_trips::RoundTrips;
 use crate::service::{ForwardMessage, SendError};
 use crate::wire::digest::{self, DigestMessage};
@@ -80,6 +81,8 @@ pub(super) struct PeerConnection {
     pub(super) is_mute: Cell<bool>,
     /// The warning that the attempts to connect fail.
     pub(super) failure: RefCell<Option<String>>,
+    /// When that server last made a connection on which it could be answered.
+    pub(super) accepted_at: Cell<Option<Instant>>,
     /// It is not needed any more.
     is_ended: Cell<bool>,
     /// The connection for snapshots beside this one.
@@ -119,6 +122,15 @@ impl PeerConnection {
         self.round_trips.borrow_mut().on_disconnect();
     }
 
+    /// The connection that the other server has made, if this one sends on it.
+    pub(super) fn accepted(&self) -> Option<Rc<OpenConnection>> {
+        self.open.borrow().clone().filter(|open| open.session.is_duplex)
+    }
+
+    pub(super) fn is_one_way(&self) -> bool {
+        self.accepted().is_some()
+    }
+
     pub(super) fn is_ended(&self) -> bool {
         self.is_ended.get()
     }
@@ -140,9 +152,11 @@ impl PeerConnections {
         let connection = self.connections.get(listed)?;
         let may_have_data =
             connection.is_mute.get() || !connection.last_refusal.borrow().is_empty();
+        let is_being_verified =
+            connection.accepted_at.get().is_some_and(|at| at.elapsed() < SILENCE_MAX);
         match connection.open.borrow().is_some() {
             true => Some(Presence::Connected),
-            false => may_have_data.then_some(Presence::Awaited),
+            false => (may_have_data || is_being_verified).then_some(Presence::Awaited),
         }
     }
 
@@ -196,6 +210,7 @@ impl PeerConnections {
             other_program: Cell::new(None),
             is_mute: Cell::default(),
             failure: RefCell::default(),
+            accepted_at: Cell::new(None),
             is_ended: Cell::new(false),
             snapshots: SnapshotChannel::default(),
             sent_bytes: Cell::new(0),
@@ -212,6 +227,15 @@ impl PeerConnections {
     /// The open connection that leads to exactly this member.
     pub(super) fn to_member(&self, member: Member) -> Option<&Rc<PeerConnection>> {
         self.connections.values().find(|connection| connection.leads_to(member))
+    }
+
+    /// Whether this server sends to a member on the connection that the member has made.
+    pub(in crate::server) fn is_one_way(&self, member: Member) -> bool {
+        self.to_member(member).is_some_and(|connection| connection.is_one_way())
+    }
+
+    pub(super) fn at(&self, address: &ServerAddr) -> Option<&Rc<PeerConnection>> {
+        self.connections.get(address)
     }
 
     #[cold]
@@ -355,7 +379,10 @@ impl PeerConnections {
 
     /// Makes every connection anew, at once.
     pub(crate) fn reconnect(&self) {
-        self.connections.values().for_each(|connection| connection.reconnect.notify_one());
+        for connection in self.connections.values() {
+            connection.reconnect.notify_one();
+            connection.accepted().inspect(|open| open.socket.close());
+        }
     }
 }
 
@@ -383,7 +410,11 @@ impl Transport for PeerConnections {
     /// Queues a message about a snapshot on the connection that is for them.
     fn send_snapshot(&mut self, envelope: &SnapshotEnvelope) -> Carried {
         match self.to_member(envelope.to) {
-            Some(connection) => connection.snapshots.send(envelope),
+            Some(connection) => match connection.accepted() {
+                // No second connection can be made to that server.
+                Some(open) => connection.snapshots.send_on(&open, envelope),
+                None => connection.snapshots.send(envelope),
+            },
             None => Carried::NotNow,
         }
     }

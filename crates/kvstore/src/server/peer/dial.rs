@@ -14,6 +14,7 @@ use tokio::time::{sleep, timeout};
 
 use super::PeerCredential;
 use super::other_program::OtherProgram;
+use super::relocation::Listing;
 use crate::config::{TlsMode, Url, host_of, socket_path};
 use crate::peer_identity::PeerSession;
 use crate::server::events::etcd;
@@ -26,7 +27,7 @@ use crate::tls::{Remote, explain};
 use crate::transport::buffered_socket::BufferedSocket;
 use crate::wire::frame::{self, HANDSHAKE_FRAME_BYTES_MAX};
 use crate::wire::handshake::{Answer, Hello, Refused, RefusedReason, Role, Timing, VersionRange};
-use crate::wire::relay::{Directions, RELAY_HELLO};
+use crate::wire::relay::{DUPLEX_HELLO, Directions, RELAY_HELLO};
 
 /// How long an IP address may take to accept a connection. The lookup has its own limit. A dial is
 /// retried at once, so a longer wait would only leave longer pauses between the kernel's SYNs.
@@ -337,7 +338,9 @@ async fn shake_hands(
     let (me, hello) = (server.borrow().local.me, server.borrow().local.identity().hello_to(to));
     let epoch = DirEpoch::from(hello.epoch);
     let (role, flags) = match purpose {
-        Purpose::Raft => (Role::Peer(hello), 0),
+        // A server that has moved must be missed, so that it takes another incarnation.
+        Purpose::Raft if Listing::has_moved(&server.borrow().local) => (Role::Peer(hello), 0),
+        Purpose::Raft => (Role::Peer(hello), DUPLEX_HELLO),
         Purpose::Snapshots => (Role::Snapshots(hello), 0),
         Purpose::Relay => (Role::Peer(hello), RELAY_HELLO),
     };

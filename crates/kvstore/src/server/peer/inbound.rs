@@ -14,7 +14,7 @@ use super::authorize::Permission;
 use super::connections::LeaderCrashCheck;
 use super::open_connection::OpenConnection;
 use super::verify::verify_by_dial_back;
-use super::{PeerCredential, Peers};
+use super::{PeerCredential, Peers, one_way};
 use crate::forward;
 use crate::peer_identity::{Decision, HandshakeError, PeerSession};
 use crate::server::error::ServeError;
@@ -42,7 +42,11 @@ pub(crate) async fn serve(
     server.borrow().peers.connections.on_peer_dialed(session.member.id);
     let open = OpenConnection::new(Rc::new(socket), session, certificate);
     let mut led = None;
-    let result = read_messages(server, &open, &mut input, &mut led).await;
+    let result = tokio::select! {
+        result = read_messages(server, &open, &mut input, &mut led) => result,
+        () = one_way::stand_by(server, &open) => Ok(ClosedBy::ThisServer),
+    };
+    server.borrow().stop_sending_on(&open);
     server.borrow_mut().peers.join_requests.remove(&open);
     let session = &open.session;
     let closed_there = match &result {
@@ -414,7 +418,13 @@ impl Server {
     ) -> Result<(), ServeError> {
         let from = connection.session.member;
         match message {
-            PeerMessage::BootstrapStatus(status) => self.on_bootstrap_status(connection, status)?,
+            PeerMessage::BootstrapStatus(status) => {
+                // Every connection begins with this message.
+                if self.peers.known.is_undialed(from) {
+                    self.send_on_accepted(connection);
+                }
+                self.on_bootstrap_status(connection, status)?;
+            }
             PeerMessage::Raft { term, message, .. } => {
                 if let Message::HeartbeatAck { heartbeat_seq } = message {
                     self.peers.connections.on_heartbeat_ack(from, term, heartbeat_seq);
@@ -430,6 +440,7 @@ impl Server {
                 // A server that is added to a cluster learns it by the first part of its log.
                 let is_member = !matches!(self.local.phase, Phase::Bootstrapping(_));
                 if is_member || self.join_by_append(&connection.session, &message)? {
+                    self.report_starts();
                     let envelope = Envelope { from, to: self.local.me, term, message };
                     self.inbox.push(Input::Message(envelope));
                 }

@@ -5,6 +5,7 @@ use std::rc::Rc;
 
 use raft::bootstrap::BootstrapStatus;
 use raft::node::{Member, Node, NodeId};
+use tokio::time::Instant;
 
 use super::open_connection::OpenConnection;
 use crate::store::FeatureLevel;
@@ -26,6 +27,8 @@ pub(crate) struct JoinRequest {
     /// Where others reach it.
     pub(crate) address: String,
     pub(super) connection: Rc<OpenConnection>,
+    /// When it first asked.
+    pub(super) since: Instant,
 }
 
 impl JoinRequest {
@@ -52,7 +55,9 @@ impl JoinRequests {
         let member = connection.session.member;
         if self.waiting.len() < JOIN_REQUESTS_MAX || self.waiting.contains_key(&member.id) {
             let (address, connection) = (address.clone(), Rc::clone(connection));
-            self.waiting.insert(member.id, JoinRequest { member, address, connection });
+            let earlier = self.find(member.id).filter(|it| it.member == member);
+            let since = earlier.map_or_else(Instant::now, |it| it.since);
+            self.waiting.insert(member.id, JoinRequest { member, address, connection, since });
         }
     }
 

@@ -8,6 +8,7 @@
 //! - `ack_timeout.rs` keeps the kernel from ending a connection that is only congested.
 //! - `authorize.rs` decides which server the certificate of a peer may speak for.
 //! - `verify.rs` dials a server that has connected, before its messages count.
+//! - `one_way.rs` sends on the connection that a server has made, if that server cannot be dialed.
 //! - `join.rs` is how a server is added to a cluster, on both sides.
 //! - `crash_check.rs` finds out whether a leader that hung up has crashed.
 //! - `reachability.rs` finds out whether the machine of a silent leader is gone.
@@ -34,6 +35,7 @@ pub(super) mod inbound;
 pub(super) mod join;
 mod join_requests;
 mod member_reports;
+mod one_way;
 mod open_connection;
 mod other_program;
 pub(super) mod outbound;
@@ -69,6 +71,7 @@ use self::join_requests::{JoinRequest, JoinRequests};
 pub(super) use self::own_address::OwnAddress;
 pub(super) use self::relocation::Relocation;
 use self::report_cache::ReportCache;
+pub(super) use self::rollback::Rollback;
 use super::local::LocalMember;
 use crate::config::Config;
 use crate::peer_identity::{KnownPeers, SILENCE_MAX};
@@ -186,9 +189,9 @@ impl Peers {
         warnings.flatten().flatten()
     }
 
-    /// Whether this server has a connection to exactly this member.
+    /// Whether this server has made a connection to exactly this member.
     pub(super) fn is_connected_to(&self, member: Member) -> bool {
-        self.connections.iter().any(|connection| connection.leads_to(member))
+        self.connections.iter().any(|it| it.leads_to(member) && !it.is_one_way())
     }
 
     /// The servers that ask to be added, in the order of their ids.

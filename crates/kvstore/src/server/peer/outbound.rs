@@ -16,11 +16,11 @@ use super::crash_check::CrashCheckResult;
 use super::dial::{ConnectError, Handshaken, Purpose, connect, read_late_answer};
 use super::open_connection::OpenConnection;
 use super::other_program::OtherProgram;
-use super::{Peers, Relocation, inbound, rollback, snapshots};
+use super::{Peers, Relocation, inbound, snapshots};
 use crate::event::record::{Level, Record};
 use crate::peer_identity::{RETRY_AFTER, rollback_evidence};
 use crate::server::events::Event;
-use crate::server::local::{LocalMember, Phase};
+use crate::server::local::LocalMember;
 use crate::server::state::{Server, SharedServer};
 use crate::server::warnings::PeerWarning;
 use crate::wire::handshake::Timing;
@@ -69,23 +69,12 @@ impl Peers {
         self.connections.follow(&peers)
     }
 
-    /// The servers that this one may have to send something to. One whose directory is reported as
-    /// an older copy, and that has opened no log for that, only asks the others whether they say so
-    /// too. Where it cannot tell how far its directory has come it asks no peer, since it would be
-    /// refused for that.
+    /// The servers that this one may have to send something to.
     ///
     /// The log may list a former incarnation of this server at this server's own address. That one
     /// is gone, and a dial would reach this server itself.
     fn peers_to_dial(&self, local: &LocalMember) -> BTreeSet<ServerAddr> {
-        let reports = match &local.phase {
-            Phase::Bootstrapping(runner) => runner.data_dir().rollback_reports(),
-            _ => None,
-        };
-        let mut peers = match reports {
-            None => self.known.peers(&local.identity()),
-            Some(reports) if reports.term.is_some() => rollback::reporters(local),
-            Some(_) => BTreeSet::new(),
-        };
+        let mut peers = self.known.peers(&local.identity());
         peers.retain(|peer| peer.id != local.me.id || peer.address != local.address);
         peers
     }
@@ -232,8 +221,7 @@ fn report_refusal(server: &SharedServer, connection: &PeerConnection, error: &Co
         server.borrow().events.emit(&event);
     }
     if let ConnectError::RolledBack(reason) = error {
-        let Server { local, peers, failures, .. } = &mut *server.borrow_mut();
-        rollback::on_report(local, peers, failures, &connection.to, reason);
+        server.borrow_mut().on_rollback_report(&connection.to, reason);
     }
 }
 
@@ -261,8 +249,8 @@ async fn serve(
             PeerWarning::RolledBack,
             format!(
                 "{id} runs on a data directory that was rolled back: {}. No messages are sent to \
-                 it. Restore its latest directory, or start it with an empty directory and \
-                 --join, then run `kvctl member replace {id}`",
+                 it until it has rejoined as a new member. If it cannot connect to its peers, start it \
+                 with an empty directory and --join, then run `kvctl member replace {id}`",
                 rollback_evidence(session.epoch, seen)
             ),
         )),
@@ -286,6 +274,7 @@ async fn serve(
         _ = inbound::read_messages(server, &open, &mut input, &mut led) => ConnectionEnd::Lost,
         () = connection.reconnect.notified() => ConnectionEnd::Renewed,
     };
+    server.borrow_mut().peers.join_requests.remove(&open);
     connection.open.replace(None);
     open.socket.close();
     connection.count_disconnect();

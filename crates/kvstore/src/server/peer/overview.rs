@@ -98,7 +98,7 @@ impl Peers {
     }
 
     fn request_reports(&mut self, local: &LocalMember) {
-        let Some(node) = local.node().filter(|_| !local.is_reported_rolled_back()) else { return };
+        let Some(node) = local.node() else { return };
         let members: Vec<Member> = node.configuration().members().collect();
         for member in members {
             if self.connections.is_open_to(member)

@@ -31,7 +31,7 @@ pub(crate) async fn probe_silent_leader(server: SharedServer) {
 
 async fn is_unreachable(server: &SharedServer, leader: Member) -> bool {
     let connection = server.borrow().peers.connections.to_member(leader).cloned();
-    let Some(connection) = connection else { return false };
+    let Some(connection) = connection.filter(|it| !it.is_one_way()) else { return false };
     // The address is that of the open connection, so a slow name server causes no election.
     let remote = connection.open.borrow().as_ref().and_then(|it| it.socket.remote_address().ok());
     let Some(remote) = remote.map(|address| address.to_string()) else { return false };

@@ -71,7 +71,7 @@ pub(crate) async fn run(server: SharedServer) {
             }
             false => search(&server).await,
         };
-        if let Err(error) = result {
+        if let Err(error) = result.and_then(|()| server.borrow_mut().continue_rejoin()) {
             server.borrow().failures.report(error);
             return;
         }
@@ -166,6 +166,39 @@ fn is_long_without_leader(local: &LocalMember) -> bool {
     local.leaderless_since.elapsed() > local.settings.election_timeout_max()
 }
 
+/// Why a server gives up its incarnation.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Reincarnation {
+    /// It has moved, or other servers have.
+    Move,
+    /// Its directory was rolled back, or too many others were.
+    Rollback,
+}
+
+/// Takes another incarnation and keeps the log. Every connection on which this server spoke in its
+/// previous one is closed.
+pub(super) fn reincarnate(
+    local: &mut LocalMember,
+    peers: &mut Peers,
+    inbox: &Inbox,
+    cause: Reincarnation,
+) -> Result<(), ServeError> {
+    let (own, random) = (local.me.incarnation, getrandom::u64()?);
+    let was_rolled_back =
+        local.previous().is_some_and(|it| own.follows_rollback_of(it.incarnation));
+    let incarnation = match cause == Reincarnation::Rollback || was_rolled_back {
+        true => own.after_rollback(random),
+        false => Incarnation(random),
+    };
+    let Some(running) = local.running_mut() else { return Ok(()) };
+    running.data_dir_mut().reincarnate(incarnation)?;
+    running.driver_mut().replica_mut().reincarnate(incarnation);
+    local.me.incarnation = incarnation;
+    peers.close_connections();
+    inbox.wake();
+    Ok(())
+}
+
 /// One step of the search, with the parts of the server that it uses.
 struct Search<'a> {
     state: &'a mut Relocation,
@@ -233,7 +266,6 @@ impl Search<'_> {
     /// A client for the search, if there is a reason to search.
     fn client_for_search(&mut self) -> Option<Transport> {
         let may_search = is_long_without_leader(self.local)
-            && !self.local.is_reported_rolled_back()
             && (Listing::of(self.local) != Listing::Unlisted || self.local.previous().is_some());
         if !may_search || !self.has_anybody_moved() {
             return None;
@@ -299,7 +331,10 @@ impl Search<'_> {
                 let (id, address) = (self.local.me.id.to_string(), self.local.address.clone());
                 let (old, new) = (id.clone(), id);
                 let change = MemberChange::Replace { old, new, address: Some(address) };
-                Ok(self.is_missed_by(leader, previous).then_some(change))
+                // At its listed address, the leader finds this server by itself.
+                let has_moved =
+                    listed(leader).any(|it| it.0 == previous && it.1 != self.local.address);
+                Ok((has_moved && self.is_missed_by(leader, previous)).then_some(change))
             }
             Listing::Moved(_) | Listing::Current | Listing::Unlisted => Ok(None),
         }
@@ -351,21 +386,12 @@ impl Search<'_> {
         }
     }
 
-    /// Takes another incarnation and keeps the log. Every connection on which this server spoke in
-    /// its previous one is closed.
     fn reincarnate(&mut self) -> Result<(), ServeError> {
-        let drawn = getrandom::u64()?;
-        let incarnation = Incarnation(drawn);
         let from =
             self.local.members().and_then(|members| members.address_of_member(self.local.me));
         let from = from.unwrap_or_default().to_owned();
-        let Some(running) = self.local.running_mut() else { return Ok(()) };
-        running.data_dir_mut().reincarnate(incarnation)?;
-        running.driver_mut().replica_mut().reincarnate(incarnation);
-        self.local.me.incarnation = incarnation;
-        self.peers.close_connections();
+        reincarnate(self.local, self.peers, self.inbox, Reincarnation::Move)?;
         self.events.emit(&Event::Relocated { from, to: self.local.address.clone() });
-        self.inbox.wake();
         Ok(())
     }
 
@@ -378,7 +404,12 @@ impl Search<'_> {
         let is_listed =
             known.iter().any(|it| *it == self.local.me || Some(*it) == self.local.previous());
         let reports = reports_of(&voters, &known, &answers);
+        // If no server has moved, they were rolled back, and `rollback.rs` continues.
+        let has_moved = |(id, report): &(NodeId, &StatusReport)| {
+            listed(report).any(|(member, address)| member.id == *id && address != report.address)
+        };
         let reports = reports
+            .filter(|reports| reports.iter().any(has_moved))
             .filter(|_| is_listed && !self.local.has_leader() && !self.has_quorum_in_place());
         let Some(reports) = reports else {
             self.state.set_unready(None);
@@ -403,7 +434,17 @@ impl Search<'_> {
             address: report.address.clone(),
         };
         let replacements: Vec<Voter> = reports.iter().map(voter).collect();
-        if !replacements.iter().any(|it| known.contains(&it.member)) {
+        if replacements.iter().any(|it| known.contains(&it.member)) {
+            return Ok(());
+        }
+        let was_rolled_back = |new: &Voter| {
+            let mut earlier = known.iter().filter(|it| it.id == new.member.id);
+            earlier.any(|it| new.member.incarnation.follows_rollback_of(it.incarnation))
+        };
+        if replacements.iter().any(was_rolled_back) {
+            replacements.iter().for_each(|it| self.learn_member(it.member, &it.address));
+            self.state.rolled_back_voters = Configuration::new(replacements).ok();
+        } else {
             self.elect_replacements(replacements);
         }
         Ok(())

@@ -34,6 +34,12 @@ impl Listing {
         Listing::among(local, local.members().into_iter().flat_map(Configuration::addresses))
     }
 
+    /// Whether the log lists this server, in whichever incarnation, at another address.
+    pub(super) fn has_moved(local: &LocalMember) -> bool {
+        let listed = local.members().and_then(|members| members.address_of(local.me.id));
+        listed.is_some_and(|listed| listed != local.address)
+    }
+
     pub(super) fn among<'a>(
         local: &LocalMember,
         members: impl Iterator<Item = (Member, &'a str)>,
@@ -75,6 +81,8 @@ pub(crate) struct Relocation {
     /// The original runs elsewhere, so that this directory is a copy. It replaces no member then,
     /// not even while the original is down.
     pub(super) is_copy: bool,
+    /// The new incarnations of all voters, if some were rolled back while others have moved.
+    pub(super) rolled_back_voters: Option<Configuration>,
     /// The last warning, so that its event is emitted once.
     pub(super) last_warning: Option<String>,
 }

@@ -1,24 +1,53 @@
-//! What happens when other servers report that this server's data directory is an older copy of
-//! what it was. It takes no part from then on. One report, which may come from a server that took
-//! over the address of another one, stops it until a person looks; a second one stops it for good.
+//! What a server does when a peer reports that its data directory is an older copy, and what the
+//! others then do. [`RejoinStep`] has the rules.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
 
 use raft::bootstrap::ServerAddr;
-use raft::node::Configuration;
-use raft::storage::{DataDir, DataDirError};
-use tokio::time::sleep;
+use raft::node::{Configuration, NodeId};
+use raft::storage::DataDir;
+use tokio::time::Instant;
 
-use super::Peers;
-use crate::server::error::Failures;
+use super::relocate::{Reincarnation, reincarnate};
+use super::relocation::Listing;
+use crate::peer_identity::RejoinStep;
+use crate::server::error::ServeError;
 use crate::server::local::LocalMember;
+use crate::server::quorum_loss::{FirstRevision, clock_term};
+use crate::server::state::Server;
+use crate::store::Revision;
 
-/// How long a server that is reported waits for a second member to say so.
-const SECOND_REPORT_TIMEOUT: Duration = Duration::from_secs(2);
+/// How long a leader may take to find this server, before the server decides that there is none.
+const SILENT_MIN: Duration = Duration::from_secs(5);
+
+/// If the unanimous election takes longer, some log may list one of the new incarnations already.
+const ELECTION_MAX: Duration = Duration::from_secs(20);
+
+/// How many revisions are skipped if the clock cannot choose the next one.
+const GAP_WITHOUT_CLOCK: u64 = 1 << 36;
+
+/// What a server remembers of rollbacks in its cluster.
+#[derive(Debug, Default)]
+pub(crate) struct Rollback {
+    /// This process has given up its incarnation because of a report. It does so only once.
+    is_reported: bool,
+    /// Since when the new incarnations of all voters are present.
+    electing_since: Option<Instant>,
+    /// Why the cluster cannot continue.
+    obstacle: Option<String>,
+    /// A warning has said that writes may be lost.
+    has_reported_loss: bool,
+}
+
+impl Rollback {
+    pub(in crate::server) fn warning(&self) -> Option<String> {
+        self.obstacle.clone()
+    }
+}
 
 /// The servers that may say of this one that it runs on an older copy.
-pub(super) fn reporters(local: &LocalMember) -> BTreeSet<ServerAddr> {
+fn reporters(local: &LocalMember) -> BTreeSet<ServerAddr> {
     let created_with = local.data_dir().and_then(DataDir::initial_cluster);
     let members = match local.knows_members() {
         true => local.members(),
@@ -35,39 +64,114 @@ pub(super) fn reporters(local: &LocalMember) -> BTreeSet<ServerAddr> {
     members.map_or_else(initial_servers, listed)
 }
 
-/// Another server has seen a later start of this one: its directory is an older copy, or that
-/// is not that server. Either way this one stops; see [`DataDir::record_rollback_report`].
-pub(super) fn on_report(
-    local: &mut LocalMember,
-    peers: &Peers,
-    failures: &Failures,
-    by: &ServerAddr,
-    text: &str,
-) {
-    let reporters = reporters(local);
-    if !reporters.contains(by) {
-        return;
-    }
-    let others = reporters.iter().map(|server| server.id).collect::<BTreeSet<_>>().len();
-    let term = local.epoch().term;
-    let Some(data_dir) = local.data_dir_mut() else { return };
-    let was_reported = data_dir.rollback_reports().is_some();
-    let said = data_dir.rollback_reports().into_iter().flat_map(|found| &found.reports);
-    if said.into_iter().any(|it| it.by == by.id.as_str()) {
-        return;
-    }
-    let noted = data_dir.record_rollback_report(by.id, text, term, others);
-    match noted.unwrap_or_else(|failed| failed) {
-        // It takes no part already, and goes on asking the others.
-        DataDirError::ReportedRolledBack { .. } if was_reported => {}
-        error @ DataDirError::ReportedRolledBack { .. } => {
-            peers.connections.reconnect();
-            let failures = failures.clone();
-            tokio::task::spawn_local(async move {
-                sleep(SECOND_REPORT_TIMEOUT).await;
-                failures.report(error.into());
-            });
+fn names(ids: impl IntoIterator<Item = NodeId>) -> String {
+    Vec::from_iter(ids.into_iter().map(|id| id.to_string())).join(", ")
+}
+
+impl Server {
+    /// A peer has seen a later start of this server.
+    pub(super) fn on_rollback_report(&mut self, by: &ServerAddr, text: &str) {
+        if !reporters(&self.local).contains(by) || self.rollback.is_reported {
+            return;
         }
-        error => failures.report(error.into()),
+        self.rollback.is_reported = true;
+        let report = format!("{} reports: {text}", by.id);
+        // A directory at another address is most likely a copy whose original still runs.
+        if !self.local.knows_members() || Listing::has_moved(&self.local) {
+            let marked = self.local.data_dir().map(|it| it.mark_rolled_back(&report));
+            marked.into_iter().for_each(|it| self.failures.report(it.unwrap_or_else(|e| e).into()));
+            return;
+        }
+        let Server { local, peers, inbox, .. } = self;
+        if let Err(error) = reincarnate(local, peers, inbox, Reincarnation::Rollback) {
+            return self.failures.report(error);
+        }
+        let text = format!("{report}. This server counts in no quorum until it has rejoined");
+        self.events.warn("rolled-back", text);
+    }
+
+    /// Takes the next step for the members that were rolled back, if there are any.
+    pub(super) fn continue_rejoin(&mut self) -> Result<(), ServeError> {
+        if let Some(voters) = self.relocation.rolled_back_voters.take() {
+            self.elect_after_rollback(voters);
+            return Ok(());
+        }
+        let Server { local, peers, rollback, .. } = self;
+        let is_successor = local.awaits_replacement() && !Listing::has_moved(local);
+        let applicants = peers.join_requests().map(|request| request.member);
+        let applicants = Vec::from_iter(applicants.chain(is_successor.then_some(local.me)));
+        let may_act = local.as_leader().is_some() || local.leaderless_since.elapsed() > SILENT_MIN;
+        let step = local.identity().rejoin_step(&peers.known, &applicants).filter(|_| may_act);
+        let electing_since = rollback.electing_since.take();
+        let earlier_obstacle = rollback.obstacle.take();
+        match step {
+            None => {}
+            Some(RejoinStep::Replace(member)) => {
+                if local.replica_mut().is_some_and(|it| it.replace_incarnation(member)) {
+                    self.inbox.wake();
+                }
+            }
+            Some(RejoinStep::Reincarnate) => {
+                reincarnate(local, peers, &self.inbox, Reincarnation::Rollback)?
+            }
+            Some(RejoinStep::Alone) => {
+                let text = "the data directory of the only voter was rolled back; put back its \
+                            latest directory, or see `kvctl help recovery`";
+                rollback.obstacle = Some(text.to_owned());
+            }
+            Some(RejoinStep::Await(ids)) => {
+                rollback.obstacle = Some(format!(
+                    "too many data directories were rolled back for a quorum, and the cluster \
+                     continues only with all voters; start {} at the listed address, \
+                     or see `kvctl help recovery`",
+                    names(ids)
+                ));
+            }
+            Some(RejoinStep::Held(ids)) => {
+                rollback.obstacle = Some(format!(
+                    "too many data directories were rolled back for a quorum; to continue, upgrade \
+                     {} and remove the hold of the feature level, or see `kvctl help recovery`",
+                    names(ids)
+                ));
+            }
+            Some(RejoinStep::Elect(_))
+                if electing_since.is_some_and(|it| it.elapsed() > ELECTION_MAX) =>
+            {
+                reincarnate(local, peers, &self.inbox, Reincarnation::Rollback)?;
+            }
+            Some(RejoinStep::Elect(voters)) => {
+                rollback.electing_since = electing_since.or(Some(Instant::now()));
+                self.elect_after_rollback(voters);
+            }
+        }
+        if let Some(text) =
+            self.rollback.warning().filter(|it| Some(it) != earlier_obstacle.as_ref())
+        {
+            self.events.warn("rolled-back", text);
+        }
+        Ok(())
+    }
+
+    fn elect_after_rollback(&mut self, voters: Configuration) {
+        let saved = self.local.store().map_or(0, |store| store.revision().0);
+        let gap = FirstRevision::Clock(None).gap(saved).unwrap_or(GAP_WITHOUT_CLOCK);
+        if !std::mem::replace(&mut self.rollback.has_reported_loss, true) {
+            let learners = self.local.members().into_iter().flat_map(Configuration::learners);
+            let learners = learners.map(|it| it.member.id);
+            let learners = names(learners.filter(|id| voters.address_of(*id).is_none()));
+            let mut text = "too many data directories were rolled back for a quorum. The cluster \
+                            continues with the newest of them, at a much higher revision. Writes \
+                            that were acknowledged after the copies were made may be lost"
+                .to_owned();
+            if !learners.is_empty() {
+                text += &format!(". Add these learners again with empty directories: {learners}");
+            }
+            self.warnings.warn_of_start("rolled-back", text);
+        }
+        let commands = RejoinStep::first_commands(Revision(saved + gap));
+        if let Some(replica) = self.local.replica_mut() {
+            replica.set_replacements_after_rollback(voters, clock_term(), commands);
+            self.inbox.wake();
+        }
     }
 }

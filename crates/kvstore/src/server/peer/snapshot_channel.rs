@@ -40,6 +40,11 @@ impl SnapshotChannel {
             self.wanted.notify_one();
             return Carried::NotNow;
         };
+        self.send_on(open, envelope)
+    }
+
+    /// Queues a message on this connection, unless it has much to send already.
+    pub(super) fn send_on(&self, open: &OpenConnection, envelope: &SnapshotEnvelope) -> Carried {
         if open.socket.queued_bytes() > QUEUED_BYTES_MAX {
             return Carried::NotNow;
         }

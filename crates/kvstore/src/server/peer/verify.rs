@@ -77,9 +77,9 @@ impl Server {
 /// Dials a peer that has connected, if that must be done before its messages count. False if its
 /// connection is to be closed.
 pub(super) async fn verify_session(server: &SharedServer, peer: &PeerSession) -> bool {
-    let address = match server.borrow() {
-        server if server.local.is_reported_rolled_back() => None,
-        server => server.peers.known.address_to_verify(&server.local.identity(), peer),
+    let address = {
+        let server = server.borrow();
+        server.peers.known.address_to_verify(&server.local.identity(), peer)
     };
     match address {
         Some(address) => verify_by_dial_back(server, peer, address).await,
@@ -106,7 +106,7 @@ pub(super) async fn verify_by_dial_back(
         }
     };
     let _ = timeout(SLOW_VERIFY_TIMEOUT, dials).await;
-    if is_decided() {
+    if is_decided() || server.borrow_mut().admit_undialed(peer, &at) {
         return true;
     }
     let (ServerAddr { id, address }, boot) = (&at, peer.epoch.boot_id.boot);

@@ -5,7 +5,10 @@
 use std::ops::RangeInclusive;
 use std::time::{SystemTime, UNIX_EPOCH};
 
+use raft::node::Term;
+
 use crate::clock;
+use crate::server::etcd_cluster_id;
 
 /// The highest first revision. It leaves 2^52 writes before a revision reaches 2^53, above which
 /// many JSON parsers lose precision. As a time in microseconds, it is in the year 2112.
@@ -36,7 +39,7 @@ pub enum FirstRevision {
 
 impl FirstRevision {
     /// Returns how far the first revision is above `saved`.
-    pub(super) fn gap(self, saved: u64) -> Result<u64, FirstRevisionError> {
+    pub(in crate::server) fn gap(self, saved: u64) -> Result<u64, FirstRevisionError> {
         let first = match self {
             FirstRevision::Clock(minimum) => first_revision(saved, minimum, clock::now())?,
             // etcd's API has no revision 0.
@@ -45,6 +48,22 @@ impl FirstRevision {
         };
         Ok(first - saved)
     }
+}
+
+/// A term above all that the cluster may have had before it lost its history: the seconds since
+/// 2025. Clients such as Patroni reject a member whose term is lower than one that they have seen
+/// under the same cluster ID.
+pub(in crate::server) fn clock_term() -> Term {
+    let clock_us = u64::try_from(clock::unix_time().as_micros()).ok();
+    let clock_us = clock_us.filter(|clock_us| PLAUSIBLE_CLOCK_US.contains(clock_us));
+    Term(clock_us.map_or(0, |clock_us| (clock_us - EPOCH_US) / 1_000_000))
+}
+
+/// The lowest term of a restored cluster with this name. Only a cluster that has taken over from
+/// etcd keeps its ID in etcd's API.
+#[must_use]
+pub fn first_term(cluster: &str) -> Term {
+    etcd_cluster_id(cluster).map_or(Term(0), |_| clock_term())
 }
 
 /// Returns the warning for a cluster whose revisions some clients cannot represent.

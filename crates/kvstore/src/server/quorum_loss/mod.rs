@@ -25,7 +25,10 @@ use crate::config::Config;
 use crate::service::{Machine, member_number};
 use crate::store::{Revision, Store, StoreLimits};
 
-pub use self::first_revision::{FirstRevision, FirstRevisionError, long_revision_warning};
+pub(super) use self::first_revision::clock_term;
+pub use self::first_revision::{
+    FirstRevision, FirstRevisionError, first_term, long_revision_warning,
+};
 pub use self::new_cluster::NewClusterError;
 use self::new_cluster::offline_log_options;
 pub use self::restore::{

@@ -54,7 +54,7 @@ impl Server {
     fn own_problems(&self) -> Vec<String> {
         let Server { local, peers, .. } = self;
         let mut texts: Vec<String> =
-            self.removal.warning(local).into_iter().chain(local.rollback_report()).collect();
+            self.removal.warning(local).into_iter().chain(self.rollback.warning()).collect();
         let running = match &local.phase {
             Phase::Running(running) => running,
             Phase::Bootstrapping(runner) => {
@@ -171,7 +171,15 @@ fn unreachable_voters_warning(local: &LocalMember, peers: &Peers) -> Option<Stri
         .map(|voter| format!("{} at {}", voter.member.id, voter.address))
         .collect();
     if voters.len() - unheard.len() > voters.len() / 2 {
-        return None;
+        let uncounted = voters.iter().filter(|it| !replica.node().counts(it.member));
+        let uncounted = Vec::from_iter(uncounted.map(|it| it.member.id.to_string())).join(", ");
+        return (!uncounted.is_empty()).then(|| {
+            format!(
+                "no leader: {uncounted} cannot be dialed, or could not before its last restart, so \
+                 the other voters must confirm that it is no copy; start all of them, or see \
+                 `kvctl help recovery`"
+            )
+        });
     }
     Some(format!(
         "no leader, and no messages from {}; {CHECK_THE_NETWORK} at these addresses",

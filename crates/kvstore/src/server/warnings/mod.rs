@@ -69,7 +69,8 @@ impl Observation {
             || match warning {
                 PeerWarning::TimingMismatch => is_connected(),
                 PeerWarning::RolledBack => !is_connected(),
-                PeerWarning::Unverified | PeerWarning::Implausible => false,
+                PeerWarning::Unverified => peers.connections.is_one_way(about),
+                PeerWarning::Implausible => false,
             }
     }
 }
@@ -80,7 +81,7 @@ pub(super) enum PeerWarning {
     /// It has another heartbeat interval or election timeout. That is seen when a connection to it
     /// begins, and holds for as long as there is one.
     TimingMismatch,
-    /// Its directory is older than what it once said. Such a server ends, so this holds until it
+    /// Its directory is older than what it once said. This holds until it is replaced, or
     /// is connected with another directory; a copy of it that ran elsewhere is forgotten then.
     RolledBack,
     /// It connects, and is not reached where the cluster says that it listens.

@@ -162,6 +162,7 @@ impl Rights<'_> {
             | Mutation::Expire(_)
             | Mutation::CheckpointLeases(_)
             | Mutation::RaiseLevel(_)
+            | Mutation::SkipTo(_)
             | Mutation::MarkMinute(_)
             | Mutation::SetAttributes(_) => Err(Privilege::Server),
         }

@@ -483,8 +483,11 @@ fn from_head(body: &[u8], has_files: bool) -> Result<Store, RestoreError> {
         }
         _ => return Err(RestoreError::Version(version)),
     };
-    // An entry raises the revision by one at most, and a session starts below its first entry.
-    if head.revision.0 > head.applied || head.evicted_start_max > Some(head.applied) {
+    // Before `SkipTo` existed, an entry raised the revision by one at most. A session starts below
+    // its first entry.
+    if version < FENCES_VERSION && head.revision.0 > head.applied
+        || head.evicted_start_max > Some(head.applied)
+    {
         return contradiction("the header has counters that exceed the last applied index");
     }
     let limits = StoreLimits {

@@ -10,9 +10,10 @@ use crate::node::{Node, SINGLETON_ELECTION_TICKS};
 use std::collections::BTreeMap;
 
 /// The answer of a voter to a candidate.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(in crate::node) enum VoteAnswer {
     Granted,
+    GrantedIfUnanimous,
     Refused,
 }
 
@@ -33,7 +34,7 @@ impl Node {
         self.leave_role(None);
         let campaign = self.hard_state.term.next();
         let timer = self.next_timer();
-        let votes = BTreeMap::from([(me, true)]);
+        let votes = BTreeMap::from([(me, VoteAnswer::Granted)]);
         self.role = Role::PreCandidate(Campaign { term: campaign, votes, silent_ticks, timer });
         let asked =
             self.send_to_voters(&Message::PreVoteRequest { campaign, last: self.log.last() });
@@ -90,8 +91,8 @@ impl Node {
         if campaign.term != term || campaign.votes.contains_key(&from) {
             return;
         }
-        let granted = answer == VoteAnswer::Granted;
-        campaign.votes.insert(from, granted);
+        let granted = answer != VoteAnswer::Refused;
+        campaign.votes.insert(from, answer);
         self.events.push(Event::VoteReceived { voter: from.id, term, vote_kind, granted });
         self.count_votes();
     }
@@ -103,7 +104,7 @@ impl Node {
         if let Role::Candidate(campaign) = &mut self.role
             && durable
         {
-            campaign.votes.entry(me).or_insert(true);
+            campaign.votes.entry(me).or_insert(VoteAnswer::Granted);
             self.count_votes();
         }
     }
@@ -113,12 +114,17 @@ impl Node {
         let (Role::PreCandidate(campaign) | Role::Candidate(campaign)) = &self.role else {
             return;
         };
-        let granted = |voter: &Voter| campaign.votes.get(&voter.member) == Some(&true);
+        let answer = |voter: &Voter| campaign.votes.get(&voter.member).copied();
+        let granted = |voter: &Voter| answer(voter).is_some_and(|it| it != VoteAnswer::Refused);
+        let counts_me = |voter: &Voter| answer(voter) == Some(VoteAnswer::Granted);
+        let configuration = self.electorate();
+        let is_unanimous =
+            !configuration.voters().is_empty() && configuration.voting().all(granted);
         // A lost campaign ends with its timer, as an undecided one does.
-        if !self.is_won(granted) {
+        if !(is_unanimous && self.trusts_unanimity() || self.is_won(counts_me)) {
             return;
         }
-        let configuration = self.electorate();
+        let is_undialed = !configuration.quorum().has(counts_me);
         let yes = configuration.voting().filter(|voter| granted(voter));
         let yes = yes.map(|voter| voter.member.id).collect();
         let total = configuration.voting().count();
@@ -126,6 +132,9 @@ impl Node {
             self.start_election(CampaignReason::ElectionTimeout);
         } else {
             self.become_leader(yes, u32::try_from(total).unwrap_or(u32::MAX));
+            if let Role::Leader(leader) = &mut self.role {
+                leader.is_undialed = is_undialed;
+            }
             self.append_replacements();
         }
     }

@@ -20,6 +20,13 @@ impl Node {
         self.become_follower(None, timer);
     }
 
+    /// Continues in `term`, unless the present term is at least as late. This is always safe.
+    pub fn raise_term(&mut self, term: Term) {
+        if term > self.hard_state.term {
+            self.adopt_term(term);
+        }
+    }
+
     /// Follows `leader` (or waits for one) in the current term, with a fresh election timeout.
     pub(in crate::node) fn follow(&mut self, leader: Option<Member>) {
         let timer = if leader.is_some() { self.new_timer() } else { self.next_timer() };
@@ -69,6 +76,7 @@ impl Node {
         self.role = Role::Leader(Leader {
             progress: BTreeMap::new(),
             term_start: last.next(),
+            is_undialed: false,
             heartbeat_elapsed: 0,
             pending_reads: PendingReads::default(),
             uncommitted: std::collections::VecDeque::new(),

@@ -184,7 +184,8 @@ impl Node {
         let others = voters.filter_map(|voter| Some((voter, leader.progress.get(&voter)?)));
         // Of several greatest, the last is taken.
         let fitness = |(voter, progress): &(Member, &Progress)| {
-            (!leader.unresponsive.contains(voter), progress.matched(), progress.seq_acked())
+            let is_fit = self.counts(*voter) && !leader.unresponsive.contains(voter);
+            (is_fit, progress.matched(), progress.seq_acked())
         };
         others.rev().max_by_key(fitness).map(|(voter, _)| voter)
     }

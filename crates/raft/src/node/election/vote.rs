@@ -6,7 +6,7 @@ use crate::node::Node;
 use crate::node::events::{Event, VoteKind, VoteRefusal};
 use crate::node::message::Message;
 use crate::node::role::Role;
-use crate::node::types::{Member, Position, Term};
+use crate::node::types::{Incarnation, Member, Position, Term};
 
 impl Node {
     /// Answers a request for a vote in the current term.
@@ -24,12 +24,26 @@ impl Node {
             self.send(from, Message::VoteRefused);
             return;
         }
-        self.hard_state.vote = Some(from);
+        self.hard_state.vote = Some(self.ballot_for(from));
         // A vote is a reason to wait; and the candidate, not an old leader, is waited for. If it
         // leads already, this is a late copy of the request that it won with.
         let leader = self.known_leader().filter(|leader| *leader == from);
         self.follow(leader);
-        self.send_when_durable(from, Message::VoteGranted);
+        let vote =
+            if self.counts(from) { Message::VoteGranted } else { Message::VoteGrantedIfUnanimous };
+        self.send_when_durable(from, vote);
+    }
+
+    /// What a vote for this candidate is stored as. A start that does not count may be a copy, so
+    /// its vote names that start, and is not repeated for the original or for another copy.
+    fn ballot_for(&self, candidate: Member) -> Member {
+        match self.starts.get(&candidate).filter(|_| !self.counts(candidate)) {
+            Some(start) => {
+                let incarnation = Incarnation(candidate.incarnation.0 ^ start.nonce.max(1));
+                Member { incarnation, ..candidate }
+            }
+            None => candidate,
+        }
     }
 
     /// Answers a pre-vote. Changes nothing: neither term nor vote nor timer.
@@ -52,7 +66,8 @@ impl Node {
             refusal,
         });
         let answer = match refusal {
-            None => Message::PreVoteGranted { campaign },
+            None if self.counts(from) => Message::PreVoteGranted { campaign },
+            None => Message::PreVoteGrantedIfUnanimous { campaign },
             Some(_) => Message::PreVoteRefused { campaign },
         };
         // Nobody acts on a pre-vote but the one who asked; still it waits for what is pending,
@@ -85,7 +100,8 @@ impl Node {
         if campaign < mine.term {
             return Some(VoteRefusal::StaleTerm(mine.term));
         }
-        if let Some(vote) = mine.vote.filter(|vote| campaign == mine.term && *vote != from) {
+        let ballot = self.ballot_for(from);
+        if let Some(vote) = mine.vote.filter(|vote| campaign == mine.term && *vote != ballot) {
             return Some(VoteRefusal::VotedFor(vote.id));
         }
         let mine = self.unreached_floor().unwrap_or(self.log.last());

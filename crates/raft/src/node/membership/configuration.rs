@@ -7,6 +7,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::reservation::Reservations;
+use super::starts::RecordedStart;
 use super::urls::AddressUrls;
 use crate::node::quorum::Quorum;
 use crate::node::types::{Member, NodeId};
@@ -69,6 +70,8 @@ pub struct Configuration {
     pub(super) reservations: Reservations,
     /// `None` if there are none. The pointer keeps the messages that contain this type small.
     pub(super) urls: Option<Arc<Vec<AddressUrls>>>,
+    /// `None` if there are none.
+    pub(super) starts: Option<Arc<Vec<RecordedStart>>>,
 }
 
 /// Why lists or bytes are not a configuration.
@@ -109,6 +112,7 @@ pub(in crate::node) static EMPTY: Configuration = Configuration {
     parts: ConfigurationParts { voters: Vec::new(), outgoing: Vec::new(), learners: Vec::new() },
     reservations: Reservations::NONE,
     urls: None,
+    starts: None,
 };
 
 impl Configuration {
@@ -126,6 +130,8 @@ impl Configuration {
     const WITH_RESERVATIONS: u8 = 3;
     /// The same, then the URLs. It is written only if there are any.
     const WITH_URLS: u8 = 4;
+    /// The same, then the recorded starts. It is written only if there are any.
+    const WITH_STARTS: u8 = 5;
 
     /// A configuration of these voters alone, in any order.
     ///
@@ -146,7 +152,7 @@ impl Configuration {
         check_once(parts.voters.iter().map(|voter| voter.member))?;
         check_once(parts.outgoing.iter().map(|voter| voter.member))?;
         check_once(parts.learners.iter().map(|learner| learner.member))?;
-        let configuration = Self { parts, reservations: Reservations::NONE, urls: None };
+        let configuration = Self { parts, ..Self::default() };
         let voting = |member: &Member| configuration.is_voter(*member);
         if let Some(member) =
             configuration.learners().iter().map(|learner| learner.member).find(voting)
@@ -184,13 +190,15 @@ impl Configuration {
         Ok(self)
     }
 
-    /// This configuration as the successor of `previous`, whose reservations and URLs it keeps.
+    /// This configuration as the successor of `previous`, whose reservations, URLs and recorded
+    /// starts it keeps.
     pub(super) fn following(self, previous: &Self) -> Result<Self, ConfigurationError> {
         let reservations = previous.reservations.carried_into(&self);
-        Self { urls: previous.urls.clone(), ..self }.with_reservations(reservations)
+        let next = Self { urls: previous.urls.clone(), ..self };
+        next.with_starts(previous.starts()).with_reservations(reservations)
     }
 
-    /// Its lists, to make another one of. They do not include the reservations and URLs.
+    /// Its lists, to make another one of. They do not include reservations, URLs or starts.
     #[must_use]
     pub fn into_parts(self) -> ConfigurationParts {
         self.parts
@@ -292,13 +300,17 @@ impl Configuration {
         self.parts.outgoing.clear();
         self.reservations = self.reservations.carried_into(self);
         self.drop_unused_urls();
+        *self = self.clone().with_starts(self.starts());
     }
 
     /// Its bytes: a version, then the lists in postcard's encoding.
     #[must_use]
     pub fn encode(&self) -> Bytes {
         let ConfigurationParts { voters, outgoing, learners } = &self.parts;
-        let encoded = if self.urls.is_some() {
+        let encoded = if self.starts.is_some() {
+            let all = (&self.parts, &self.reservations, self.urls(), self.starts());
+            postcard::to_extend(&all, vec![Self::WITH_STARTS])
+        } else if self.urls.is_some() {
             let all = (&self.parts, &self.reservations, self.urls());
             postcard::to_extend(&all, vec![Self::WITH_URLS])
         } else if self.reservations != Reservations::NONE {
@@ -321,18 +333,21 @@ impl Configuration {
         let Some((&version, body)) = bytes.split_first() else {
             return Err(ConfigurationError::Malformed("it is empty".into()));
         };
-        let (mut reservations, mut urls) = (Reservations::NONE, Vec::new());
+        let (mut reservations, mut urls, mut starts) = (Reservations::NONE, Vec::new(), Vec::new());
         let (parts, rest) = match version {
             Self::VOTERS_ONLY => {
                 let (voters, rest) = postcard::take_from_bytes(body).map_err(malformed)?;
                 (ConfigurationParts { voters, ..ConfigurationParts::default() }, rest)
             }
             Self::ALL_PARTS => postcard::take_from_bytes(body).map_err(malformed)?,
-            Self::WITH_RESERVATIONS | Self::WITH_URLS => {
+            Self::WITH_RESERVATIONS..=Self::WITH_STARTS => {
                 let (parts, mut rest) = postcard::take_from_bytes(body).map_err(malformed)?;
                 (reservations, rest) = postcard::take_from_bytes(rest).map_err(malformed)?;
-                if version == Self::WITH_URLS {
+                if version >= Self::WITH_URLS {
                     (urls, rest) = postcard::take_from_bytes(rest).map_err(malformed)?;
+                }
+                if version == Self::WITH_STARTS {
+                    (starts, rest) = postcard::take_from_bytes(rest).map_err(malformed)?;
                 }
                 (parts, rest)
             }
@@ -341,7 +356,10 @@ impl Configuration {
         if !rest.is_empty() {
             return Err(ConfigurationError::Malformed("it has trailing bytes".into()));
         }
-        Self::from_parts(parts)?.with_reservations(reservations)?.with_urls(&urls)
+        Self::from_parts(parts)?
+            .with_starts(&starts)
+            .with_reservations(reservations)?
+            .with_urls(&urls)
     }
 }
 

@@ -6,6 +6,7 @@
 //! - `reconfiguration`: how a leader carries a change out, promotes learners, and leaves.
 //! - `relocation`: how a server comes back whose address has changed.
 //! - `reservation`: places for servers that have not started yet.
+//! - `starts`: which start of a member counts, if it cannot be dialed.
 
 mod change;
 mod configuration;
@@ -13,6 +14,7 @@ mod history;
 mod reconfiguration;
 mod relocation;
 mod reservation;
+mod starts;
 mod urls;
 
 pub use change::{Change, ChangeError};
@@ -20,6 +22,7 @@ pub use configuration::{
     Configuration, ConfigurationError, ConfigurationParts, Learner, LearnerPlan, Voter,
 };
 pub use reservation::{Reservation, ReservationChange, ReservedRole};
+pub use starts::{RecordedStart, Start};
 
 pub(in crate::node) use history::Membership;
 pub(in crate::node) use reconfiguration::Reconfiguration;

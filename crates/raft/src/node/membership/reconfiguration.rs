@@ -334,6 +334,7 @@ impl Node {
         if in_time
             && may_change
             && !self.is_quarantined
+            && self.counts(from)
             && let Ok(joint) = self.membership.current().joint_promoting(from)
         {
             // If there is no disk space for it now, it is tried again with the next

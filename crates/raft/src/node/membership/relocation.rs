@@ -20,10 +20,26 @@
 //! voter for its next election, and the loss of one server would stop it.
 
 use crate::node::Node;
-use crate::node::membership::{Configuration, Voter};
+use crate::node::membership::{Change, Configuration, Voter};
 use crate::node::replication::Progress;
 use crate::node::role::Role;
-use crate::node::types::{Incarnation, Index, NodeId};
+use crate::node::types::{EntryKind, Incarnation, Index, Member, NodeId, Payload, Term};
+
+impl Incarnation {
+    /// The successor of this incarnation in a directory that was rolled back. It keeps the upper
+    /// half, by which every peer recognizes the rollback, also after restarts.
+    #[must_use]
+    pub fn after_rollback(self, random: u64) -> Incarnation {
+        Incarnation(self.0 ^ (random & u64::from(u32::MAX)).max(1))
+    }
+
+    /// Whether one of two incarnations has succeeded the other [after a
+    /// rollback](Self::after_rollback).
+    #[must_use]
+    pub fn follows_rollback_of(self, other: Incarnation) -> bool {
+        self != other && (self.0 ^ other.0) <= u64::from(u32::MAX)
+    }
+}
 
 impl Node {
     /// Goes on as another incarnation of this server, as a follower without a leader. Before this
@@ -41,14 +57,41 @@ impl Node {
     /// One of them is elected if all vote for it. Ignored if they are not the same servers, or if
     /// this one has a leader.
     pub fn set_replacements(&mut self, replacements: Configuration) {
+        self.set_replacements_after_rollback(replacements, Term(0), Vec::new());
+    }
+
+    /// The same, if the voters may have lost the end of their history. The election takes place
+    /// after `term`, and the leader appends `commands` before the list of the new voters, so that
+    /// no later entry can be committed without them.
+    pub fn set_replacements_after_rollback(
+        &mut self,
+        replacements: Configuration,
+        term: Term,
+        commands: Vec<Payload>,
+    ) {
         let current = self.membership.current();
         let is_new = |voter: &Voter| !current.contains(voter.member);
         let replace_all = voting_ids(current) == voting_ids(&replacements)
             && replacements.voting().all(is_new)
             && !replacements.is_joint();
-        if replace_all && self.known_leader().is_none() {
-            self.replacements = Some(replacements);
+        if !replace_all || self.known_leader().is_some() {
+            return;
         }
+        // A repeated call must not end the election that an earlier one has begun.
+        if self.replacements.as_ref() != Some(&replacements) {
+            self.raise_term(term);
+        }
+        (self.replacements, self.first_commands) = (Some(replacements), commands);
+    }
+
+    /// Has a leader replace the listed incarnation of a server with `member`, at the same address.
+    /// Returns whether the change has begun. Its end is not reported.
+    pub fn replace_incarnation(&mut self, member: Member) -> bool {
+        let joint = |current: &Configuration| {
+            let address = current.address_of(member.id).unwrap_or_default().to_owned();
+            current.joint_by(&Change::Replace { old: member.id, member, address })
+        };
+        self.begin_checked(joint).is_ok()
     }
 
     /// A leader that the new incarnations have elected writes their list into the log. They are
@@ -60,6 +103,13 @@ impl Node {
             for member in replacements.members().filter(|member| *member != me) {
                 leader.progress.entry(member).or_insert_with(|| Progress::new(last));
             }
+            // After a rollback, a learner may have applied entries that this leader lacks.
+            if !self.first_commands.is_empty() {
+                leader.progress.retain(|member, _| replacements.contains(*member));
+            }
+        }
+        for command in std::mem::take(&mut self.first_commands) {
+            self.append_own(EntryKind::Command, command);
         }
         // The list has no more members than the one that it replaces, so the reservations fit.
         let with_reservations = replacements.clone().following(self.membership.current());
@@ -129,7 +179,7 @@ impl Node {
         let current = self.membership.current();
         match self.has_unconfirmed_replacements() {
             true => current.voters().iter().all(is_there),
-            false => current.quorum().has(is_there),
+            false => self.is_quorum(is_there),
         }
     }
 }

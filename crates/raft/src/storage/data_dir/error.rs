@@ -71,19 +71,6 @@ pub enum DataDirError {
         /// What is wrong with it.
         what: String,
     },
-    /// Another server takes the directory for an older copy, and nobody else has said so yet.
-    #[error(
-        "{what}. This data directory may be an old copy, but no other member has confirmed that. \
-         For now, this server does not serve clients or vote. Start the server so that it can \
-         check with the other members. If you never restored this directory from a copy, find \
-         out which server sent the report. Then remove {path}"
-    )]
-    ReportedRolledBack {
-        /// The file that keeps it from taking part.
-        path: String,
-        /// Who says what.
-        what: String,
-    },
     /// The log cannot be used.
     #[error(transparent)]
     Log(LogError),
@@ -187,7 +174,7 @@ impl DataDirError {
     #[must_use]
     pub fn is_damage(&self) -> bool {
         match self {
-            DataDirError::LostHistory { .. } | DataDirError::ReportedRolledBack { .. } => true,
+            DataDirError::LostHistory { .. } => true,
             DataDirError::Log(error) => error.is_damage(),
             _ => false,
         }

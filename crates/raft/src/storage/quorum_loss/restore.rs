@@ -41,6 +41,8 @@ pub struct RestoreOptions {
     pub id: NodeId,
     /// Where others reach that server.
     pub address: String,
+    /// The lowest term with which it starts.
+    pub term: Term,
 }
 
 /// Checks that a directory with these entries is empty, or is what an unfinished restore has left.
@@ -112,7 +114,8 @@ pub fn restore_loaded<M: StateMachine>(
     reserved: Vec<Reservation>,
 ) -> Result<ClusterId, QuorumLossError> {
     restore_with(disk, wanted, incarnation, reserved, |target, cluster, members, lock| {
-        let state = initial_state(snapshot, load(snapshot)?, gap)?;
+        let mut state = initial_state(snapshot, load(snapshot)?, gap)?;
+        state.term = state.term.max(wanted.term);
         target.write(cluster, members, state, lock, options)
     })
 }
@@ -133,7 +136,7 @@ pub fn restore_streamed(
     restore_with(disk, wanted, incarnation, reserved, |target, cluster, configuration, lock| {
         let position = Position { index: state.index, term: Term(1) };
         let point = SnapshotPoint { position, configuration };
-        target.write_streamed(cluster, &point, position.term, state, lock, options)
+        target.write_streamed(cluster, &point, position.term.max(wanted.term), state, lock, options)
     })
 }
 

@@ -17,7 +17,12 @@ fn saved() -> SnapshotFile {
 }
 
 fn restore(disk: &SimDisk, saved: &SnapshotFile, entries: u64) -> Result<(), QuorumLossError> {
-    let wanted = RestoreOptions { cluster: "demo".into(), id: id("s1"), address: "h:1".into() };
+    let wanted = RestoreOptions {
+        cluster: "demo".into(),
+        id: id("s1"),
+        address: "h:1".into(),
+        term: Term(0),
+    };
     restore_snapshot(&disk.disk(), saved, &wanted, &options(), Incarnation(7), gap(entries))
         .map(drop)
 }

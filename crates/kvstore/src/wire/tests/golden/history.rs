@@ -269,6 +269,7 @@ fn state(golden: &mut Golden, level: FeatureLevel) {
             "raise-alarm" Extension::RaiseAlarm(_) => Extension::RaiseAlarm(ALARM),
             "clear-alarm" Extension::ClearAlarm(_) => Extension::ClearAlarm(ALARM),
             "quota" Extension::Quota(_) => Extension::Quota(super::clients::set_quota()),
+            "skip-to" Extension::SkipTo(_) => Extension::SkipTo(Revision(300)),
         });
         for (name, command) in commands {
             // The name contains the level, so the level of a released command cannot change.

@@ -1,0 +1,44 @@
+//! Starts that no dial reaches.
+
+use raft::node::Start;
+
+use super::*;
+
+fn duplex(member: Member, boot: u64) -> PeerSession {
+    PeerSession { is_duplex: true, ..PeerSession::new(member, epoch(boot, 1), CLUSTER) }
+}
+
+impl S1 {
+    fn admit(&mut self, local: &LocalServer<'_>, peer: &PeerSession) -> bool {
+        let address = addr(peer.member).address;
+        self.known_peers.admit_undialed(local, self.data_dir.peer_epochs(), peer, &address)
+    }
+}
+
+#[test]
+fn one_start_is_heard_at_a_time_and_a_copy_leaves_no_trace() {
+    let (s2, node) = (member(2, 1), node(&[member(1, 1), member(2, 1)]));
+    let (local, mut s1) = (local(Some(&node)), S1::new());
+    let (original, copy) = (duplex(s2, 1), duplex(s2, 2));
+    s1.dial(&local, &original);
+    assert_eq!(s1.vote(&local, &original), Decision::Accept);
+
+    assert!(s1.admit(&local, &copy));
+    assert_eq!(s1.known_peers.take_new_start(), Some((s2, Start { nonce: 102, is_dialed: false })));
+    assert_eq!(s1.vote(&local, &copy), Decision::Accept);
+    assert_eq!(s1.vote(&local, &original), Decision::Verify(addr(s2)));
+
+    assert_eq!(s1.dial(&local, &original), EpochCheck::Current);
+    assert_eq!(s1.known_peers.take_new_start(), Some((s2, Start { nonce: 101, is_dialed: true })));
+    assert_eq!(s1.vote(&local, &original), Decision::Accept);
+    assert_eq!(s1.vote(&local, &copy), Decision::Verify(addr(s2)));
+}
+
+#[test]
+fn a_moved_server_and_the_copy_of_a_sole_voter_are_not_heard() {
+    let (s2, node) = (member(2, 1), node(&[member(2, 1)]));
+    let (local, mut s1) = (local(Some(&node)), S1::new());
+    assert!(!s1.admit(&local, &session(s2)));
+    s1.dial(&local, &duplex(s2, 1));
+    assert!(!s1.admit(&local, &duplex(s2, 2)));
+}

@@ -1,0 +1,195 @@
+//! Servers whose data directories are replaced with older copies.
+
+use std::fs;
+use std::path::PathBuf;
+use std::process::Command;
+use std::time::Duration;
+
+use serde_json::Value;
+use verify::cluster::{Cluster, Settings, eventually};
+
+const KVCTL: &str = env!("CARGO_BIN_EXE_kvctl-under-test");
+const LIMIT: Duration = Duration::from_secs(60);
+const ALL: [&str; 3] = ["s1", "s2", "s3"];
+
+fn cluster(servers: u16) -> Cluster {
+    let extra = "[wal]\nsegment = \"8MiB\"\n".to_owned();
+    let mut cluster = Cluster::with(KVCTL, &Settings { servers, extra, ..Settings::default() });
+    cluster.start_all();
+    set(&cluster, "old");
+    cluster.wait_until_level(LIMIT);
+    cluster
+}
+
+/// Writes the key `key`, and returns the revision.
+fn set(cluster: &Cluster, value: &str) -> u64 {
+    let run = cluster.kvctl(&["set", "key", value, "-o", "json", "--timeout", "60s"]);
+    run.expect_code(0).json()["revision"].as_u64().unwrap()
+}
+
+fn get(cluster: &Cluster) -> String {
+    cluster.kvctl(&["get", "key", "--timeout", "60s"]).expect_code(0).stdout
+}
+
+fn copy_path(cluster: &Cluster, id: &str) -> PathBuf {
+    cluster.directory().join(format!("copy-of-{id}"))
+}
+
+fn copy(cluster: &Cluster, id: &str) {
+    let mut copying = Command::new("cp");
+    copying.arg("-r").arg(cluster.server(id).data()).arg(copy_path(cluster, id));
+    assert!(copying.status().unwrap().success());
+}
+
+/// Stops, copies and starts a server, and waits until all others have seen its new start.
+fn copy_while_stopped(cluster: &mut Cluster, id: &str) {
+    cluster.server_mut(id).stop();
+    copy(cluster, id);
+    cluster.start(id);
+    for other in cluster.servers().iter().filter(|it| it.id() != id) {
+        cluster.wait_until_level(LIMIT);
+        cluster.transfer_leadership(other.id());
+    }
+    cluster.wait_until_level(LIMIT);
+}
+
+fn put_back(cluster: &Cluster, id: &str) {
+    fs::remove_dir_all(cluster.server(id).data()).unwrap();
+    fs::rename(copy_path(cluster, id), cluster.server(id).data()).unwrap();
+}
+
+fn wait_for_warning(cluster: &Cluster, id: &str, part: &str) {
+    let is_it = |it: &Value| it["kind"] == "rolled-back" && it["text"].to_string().contains(part);
+    cluster.server(id).events().wait_for(part, LIMIT, is_it);
+}
+
+/// Waits until the server has been promoted, and checks that it then counts in a quorum.
+fn expect_rejoin(cluster: &mut Cluster, id: &str) {
+    let is_final =
+        |it: &Value| it["event"] == "members" && it["story"].to_string().contains("will replace");
+    cluster.server(id).events().wait_for("its replacement", LIMIT, is_final);
+    eventually("three voters", LIMIT, || {
+        let list = cluster.kvctl(&["member", "list", "-o", "json"]);
+        let list = (list.code == Some(0)).then(|| list.stdout)?;
+        (list.matches("\"voter\"").count() == 3 && !list.contains("learner")).then_some(())
+    });
+    cluster.wait_until_level(LIMIT);
+    cluster.server_mut(ALL.iter().find(|it| **it != id).unwrap()).kill();
+    assert_eq!(get(cluster), "new\n");
+}
+
+#[test]
+fn one_server_rejoins_by_itself_also_after_all_were_stopped() {
+    let mut cluster = cluster(3);
+    copy_while_stopped(&mut cluster, "s3");
+    let revision = set(&cluster, "new");
+    cluster.kill_all();
+    put_back(&cluster, "s3");
+    cluster.start_all();
+    wait_for_warning(&cluster, "s3", "was rolled back");
+    expect_rejoin(&mut cluster, "s3");
+    assert_eq!(set(&cluster, "newer"), revision + 1);
+}
+
+#[test]
+fn a_copy_of_a_running_server_helps_no_leader_that_lacks_a_write() {
+    let mut cluster = cluster(3);
+    cluster.transfer_leadership("s1");
+    cluster.wait_until_level(LIMIT);
+    cluster.server("s3").pause();
+    copy(&cluster, "s3");
+    cluster.server("s3").resume();
+    // Only the term shows this rollback, and only s2 has heard s3 in that term.
+    cluster.transfer_leadership("s2");
+    set(&cluster, "new");
+    cluster.wait_until_level(LIMIT);
+    cluster.server_mut("s3").kill();
+    cluster.server_mut("s1").kill();
+    put_back(&cluster, "s3");
+    cluster.start("s3");
+    wait_for_warning(&cluster, "s3", "was rolled back");
+    let run = cluster.kvctl(&["set", "other", "1", "--timeout", "2s"]);
+    assert_ne!(run.code, Some(0), "s3 counts in no quorum");
+    cluster.start("s1");
+    expect_rejoin(&mut cluster, "s3");
+}
+
+#[test]
+fn a_report_that_an_earlier_release_has_stored_is_acted_on() {
+    let mut cluster = cluster(3);
+    cluster.server_mut("s3").stop();
+    set(&cluster, "new");
+    let report = cluster.server("s3").data().join("accused");
+    fs::write(&report, "accused, version 1\nterm 2\ns1 s3 was rolled back\n").unwrap();
+    cluster.start("s3");
+    expect_rejoin(&mut cluster, "s3");
+    assert!(!report.exists());
+}
+
+#[test]
+fn a_cluster_returns_from_copies_of_all_disks_with_higher_revisions_and_terms() {
+    let mut cluster = cluster(3);
+    copy_while_stopped(&mut cluster, "s1");
+    copy_while_stopped(&mut cluster, "s2");
+    let kept = set(&cluster, "newest copy");
+    cluster.wait_until_level(LIMIT);
+    copy_while_stopped(&mut cluster, "s3");
+    let lost = (0..20).map(|_| set(&cluster, "lost")).max().unwrap();
+    let term = |it: &Cluster| eventually("a term", LIMIT, || it.status()?["term"].as_u64());
+    let lost_term = term(&cluster);
+    cluster.kill_all();
+    ALL.iter().for_each(|id| put_back(&cluster, id));
+
+    cluster.start("s1");
+    cluster.start("s3");
+    wait_for_warning(&cluster, "s1", "was rolled back");
+    let run = cluster.kvctl(&["set", "other", "1", "--timeout", "2s"]);
+    assert_ne!(run.code, Some(0), "the missing server may have the newest copy");
+    cluster.start("s2");
+    assert_eq!(get(&cluster), "newest copy\n");
+    wait_for_warning(&cluster, &cluster.leader(), "may be lost");
+    let first = set(&cluster, "after");
+    assert!(first > lost + 1000 && term(&cluster) > lost_term, "{first} after {lost}");
+    let run = cluster.kvctl(&["get", "key", "--rev", &(kept + 1).to_string()]);
+    assert!(run.stderr.contains("compacted"), "{}", run.stderr);
+
+    // The state survives a snapshot and a restart, and a majority suffices again.
+    let saved = cluster.directory().join("saved");
+    cluster.kvctl(&["snapshot", "save", saved.to_str().unwrap()]).expect_code(0);
+    cluster.kvctl(&["snapshot", "show", saved.to_str().unwrap()]).expect_code(0);
+    cluster.wait_until_level(LIMIT);
+    cluster.kill_all();
+    cluster.start("s1");
+    cluster.start("s2");
+    assert_eq!(set(&cluster, "restarted"), first + 1);
+}
+
+#[test]
+fn revisions_also_jump_if_a_member_moves_after_the_rollback() {
+    let mut cluster = cluster(3);
+    ALL.iter().for_each(|id| copy_while_stopped(&mut cluster, id));
+    let lost = set(&cluster, "lost");
+    cluster.kill_all();
+    ALL.iter().for_each(|id| put_back(&cluster, id));
+    for id in ["s1", "s2"] {
+        cluster.start("s3");
+        cluster.start(id);
+        wait_for_warning(&cluster, id, "was rolled back");
+        cluster.kill_all();
+    }
+    cluster.relocate(&["s3"]);
+    cluster.start_all();
+    assert!(set(&cluster, "after") > lost + 1000);
+}
+
+#[test]
+fn one_of_two_servers_is_rolled_back_and_no_write_is_lost() {
+    let mut cluster = cluster(2);
+    copy_while_stopped(&mut cluster, "s2");
+    set(&cluster, "new");
+    cluster.server_mut("s2").kill();
+    put_back(&cluster, "s2");
+    cluster.start("s2");
+    wait_for_warning(&cluster, "s2", "was rolled back");
+    assert_eq!(get(&cluster), "new\n");
+}

@@ -1,0 +1,112 @@
+//! Runs in which some servers cannot dial others. Frames still travel both ways on a connection
+//! that the other side has made. The dials stay closed until the cluster has served without faults.
+
+use kvstore::store::FeatureLevel;
+use raft::driver::Input;
+use raft::node::Member;
+use wal::sim_disk::Random;
+
+use super::network::{ConnectionKey, Path, Purpose};
+use super::plan::{FaultKind, NEVER, Plan, SERVERS_MAX};
+use super::rng::RandomExt;
+use super::world::World;
+use crate::check::Broken;
+
+fn bit((from, to): Path) -> u64 {
+    1 << (from * SERVERS_MAX + to)
+}
+
+/// Closes the port of one server, or all dials of one server, or one direction of random links.
+pub(super) fn plan_closed_dials(plan: &mut Plan, rng: &mut Random) {
+    let is_plain = plan.store.old_servers | plan.store.holding_servers == 0 && !plan.is_restored;
+    if !is_plain || plan.founders < 2 || !rng.permille(300) {
+        return;
+    }
+    let (odd_one, shape) = (rng.place(plan.founders), rng.below(4));
+    for (one, other) in (0..plan.servers).flat_map(|one| (0..one).map(move |other| (one, other))) {
+        let inward = if one == odd_one { (other, one) } else { (one, other) };
+        plan.closed_dials |= match shape {
+            3 => rng.pick(&[0, bit((one, other)), bit((other, one))]),
+            _ if one != odd_one && other != odd_one => 0,
+            2 => bit((inward.1, inward.0)),
+            _ => bit(inward),
+        };
+    }
+    // A member that counts only once it is recorded leaves no reserve for a lost one.
+    plan.store.member_changes_every = NEVER;
+    if shape == 0 || shape == 1 && rng.permille(500) {
+        plan.rollback_permille = 700;
+        plan.faults.turn_off(FaultKind::Membership);
+    }
+}
+
+impl World {
+    pub(super) fn is_dial_closed(&self, path: Path) -> bool {
+        self.plan.closed_dials & bit(path) != 0
+    }
+
+    /// Whether no other server can dial this one.
+    pub(super) fn is_port_closed(&self, server: usize) -> bool {
+        self.others(server).all(|other| self.is_dial_closed((other, server)))
+    }
+
+    /// The connection that `to` has made, if `from` must send on it.
+    pub(super) fn accepted_way(&self, (from, to): Path) -> Option<ConnectionKey> {
+        let way = ((to, from), Purpose::Raft);
+        let caller = &self.network.up(way).filter(|up| up.caller.is_duplex)?.caller;
+        let (it, host) = (&self.servers[from], self.servers[from].host()?);
+        let is_new = caller.cluster.is_none() && host.contains(caller.member);
+        let is_heard = is_new || it.known_peers.is_verified(host.cluster_id, caller);
+        (is_heard && self.network.up(((from, to), Purpose::Raft)).is_none()).then_some(way)
+    }
+
+    /// Begins to hear the caller of a connection that no dial has reached. False if it is refused.
+    pub(super) fn admit_undialed(&mut self, way: ConnectionKey) -> Result<bool, Broken> {
+        let ((from, server), _) = way;
+        let Some(caller) = self.network.up(way).map(|up| up.caller.clone()) else {
+            return Ok(false);
+        };
+        let has_rival = self.network.up(((server, from), Purpose::Raft)).is_some();
+        let Some((host, epochs, known)) = self.servers[server].local_and_peers() else {
+            return Ok(false);
+        };
+        let address = known.address_to_verify(&host, &caller).filter(|_| !has_rival);
+        if !address.is_some_and(|at| known.admit_undialed(&host, epochs, &caller, &at.address)) {
+            return Ok(false);
+        }
+        self.checks.undialed_starts += 1;
+        self.send_bootstrap_status(server, from).map(|()| true)
+    }
+
+    /// Tells a node from which starts the following messages come.
+    pub(super) fn report_starts(&mut self, server: usize) {
+        let it = &mut self.servers[server];
+        while let Some(process) = &mut it.process
+            && let Some((member, start)) = it.known_peers.take_new_start()
+        {
+            process.inbox.push(Input::Started(member, start));
+        }
+    }
+
+    pub(super) fn record_starts(&mut self) {
+        for server in 0..self.servers.len() {
+            if let Some(process) = &mut self.servers[server].process
+                && process.level() >= FeatureLevel::FENCES
+                && process.driver.replica_mut().record_starts()
+            {
+                self.checks.start_records += 1;
+                self.wake(server);
+            }
+        }
+    }
+
+    /// Whether a server lists a start that keeps all others of its member from counting.
+    pub(super) fn has_exclusive_start(&self) -> bool {
+        let Some(leader) = self.leader().and_then(|it| self.servers[it].node()) else {
+            return true;
+        };
+        let is_running = |member: Member| self.servers.iter().any(|it| it.member() == member);
+        let mut starts = leader.configuration().starts().iter();
+        starts.any(|it| it.is_exclusive && is_running(it.member))
+    }
+}
