@@ -11,7 +11,7 @@ use crate::node::{Change, Envelope, Event, Member, NodeId, Payload, ReadId, Star
 use crate::replica::{
     Completion, Fatal, Job, JobDone, Replica, SnapshotEnvelope, SnapshotEvent, Token, Transport,
 };
-use crate::state_machine::StateMachine;
+use crate::storage::state_machine::StateMachine;
 
 /// Something for the replica.
 #[derive(Debug)]

@@ -210,19 +210,20 @@
 //! which test covers each rule.
 
 pub mod bootstrap;
+mod bootstrap_runner;
 pub mod driver;
 pub mod node;
 pub mod replica;
-mod state_machine;
 pub mod storage;
 #[doc(hidden)]
 pub mod takeover;
 pub mod wire;
 
-pub use bootstrap::{BootstrapRunner, ClusterId};
+pub use bootstrap::ClusterId;
+pub use bootstrap_runner::BootstrapRunner;
 pub use bytes::Bytes;
 pub use driver::{Driver, Input};
 pub use replica::{Replica, Transport};
 #[doc(hidden)]
-pub use state_machine::BackgroundWork;
-pub use state_machine::{SlowCommand, StateMachine, Undecodable};
+pub use storage::state_machine::BackgroundWork;
+pub use storage::state_machine::{SlowCommand, StateMachine, Undecodable};

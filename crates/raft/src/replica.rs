@@ -29,7 +29,7 @@ use crate::node::{
     FetchId, Incarnation, Index, LeadershipChanged, Member, Message, Node, NodeId, Payload,
     ProposeError, ReadError, ReadId, RestoreError, Status, Term, TransferEnded, TransferError,
 };
-use crate::state_machine::StateMachine;
+use crate::storage::state_machine::StateMachine;
 use crate::storage::{Floor, LogError, LogStore, ReadBack, StartupState, WriteMode};
 
 pub use fatal::Fatal;

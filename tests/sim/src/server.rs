@@ -13,9 +13,9 @@ use kvstore::peer_identity::{KnownPeers, LocalServer};
 use kvstore::service::Service;
 use kvstore::store::{FeatureLevel, Store, View};
 use kvstore::wire::handshake::Timing;
+use raft::BootstrapRunner;
 use raft::bootstrap::{
-    Bootstrap, BootstrapRunner, BootstrapStatus, ClusterInfo, InitialCluster, NextStep, Progress,
-    ServerAddr,
+    Bootstrap, BootstrapStatus, ClusterInfo, InitialCluster, NextStep, Progress, ServerAddr,
 };
 use raft::driver::{Driver, Input};
 use raft::node::{Config, Incarnation, Index, Member, Node, NodeId, ReadId, RoleName, Term};

@@ -4,7 +4,8 @@
 
 use std::rc::Rc;
 
-use raft::bootstrap::{BootstrapRunner, BootstrapStatus, ServerAddr};
+use raft::BootstrapRunner;
+use raft::bootstrap::{BootstrapStatus, ServerAddr};
 use raft::node::{Configuration, Member, Node, NodeId, RoleName, Term};
 use raft::replica::{Fatal, Replica};
 use raft::storage::{BootId, DataDir, DirEpoch, PeerEpochs};

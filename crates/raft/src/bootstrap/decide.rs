@@ -129,7 +129,7 @@ pub struct Bootstrap {
     pub(super) name: Option<String>,
     /// All servers of the file, this one too, sorted.
     pub(super) initial_servers: Vec<ServerAddr>,
-    pub(super) agreed: Option<InitialCluster>,
+    pub(crate) agreed: Option<InitialCluster>,
     pub(super) peer_statuses: BTreeMap<NodeId, (Member, BootstrapStatus)>,
     /// `None` if all listed servers must take part.
     pub(super) majority: Option<Majority>,

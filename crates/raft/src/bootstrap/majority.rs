@@ -51,7 +51,7 @@ impl Bootstrap {
 
     /// Whether the cluster that this server has agreed to can never be created, because one of its
     /// voters has created another without this server.
-    pub(super) fn is_agreement_superseded(&self) -> bool {
+    pub(crate) fn is_agreement_superseded(&self) -> bool {
         let Some((agreed, (_, existing))) = self.agreed.as_ref().zip(self.existing_cluster())
         else {
             return false;

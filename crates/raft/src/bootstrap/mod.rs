@@ -20,11 +20,10 @@
 //! server that lost its directory: its earlier votes were those of another incarnation.
 //!
 //! All of this is pure: statuses go in, the next step comes out. `decide.rs` decides the step, and
-//! [`BootstrapRunner`] makes it durable.
+//! [`BootstrapRunner`](crate::BootstrapRunner) makes it durable.
 
 mod decide;
 mod majority;
-mod runner;
 #[cfg(test)]
 mod tests;
 
@@ -35,9 +34,23 @@ use serde::{Deserialize, Serialize};
 
 pub use decide::{Bootstrap, BootstrapError, ClusterToJoin, KnownAs, NextStep};
 pub use majority::Presence;
-pub use runner::{BootstrapRunner, Progress};
 
 use crate::node::{Configuration, Index, Member, Node, NodeId, Voter};
+
+/// How far the bootstrap has come.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Progress {
+    /// It has durably agreed, and should say so to all others.
+    Agreed,
+    /// It has founded its cluster with this: its log has its first entry.
+    Created(InitialCluster),
+    /// It could go on, but members that know it may not have had time to dial it.
+    Discovering,
+    /// Nothing can be done before others say more, or a person helps.
+    Waiting(NextStep),
+    /// It belongs to a cluster, and its directory can be recovered from.
+    Ready,
+}
 
 /// What tells one cluster from every other: a hash of what it was founded with.
 #[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]

@@ -5,7 +5,7 @@ use super::job::JobKind;
 use super::proposals::take_proposed;
 use super::{Completion, Fatal, Replica};
 use crate::node::{Config, Entries, Entry, EntryKind};
-use crate::state_machine::{SlowCommand, StateMachine};
+use crate::storage::state_machine::{SlowCommand, StateMachine};
 
 /// The portion of committed entries that the node has handed out.
 ///

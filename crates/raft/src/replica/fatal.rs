@@ -1,7 +1,7 @@
 //! The errors that stop a replica.
 
-use crate::state_machine::Undecodable;
 use crate::storage::LogError;
+use crate::storage::state_machine::Undecodable;
 
 /// Why a replica must stop. It does no more work, and every later turn fails too.
 #[derive(Debug, thiserror::Error)]

@@ -6,7 +6,7 @@ use std::io;
 use bytes::Bytes;
 
 use crate::node::{Configuration, Member, SnapshotId, SnapshotPoint};
-use crate::state_machine::{BackgroundWork, SlowCommand, StateMachine};
+use crate::storage::state_machine::{BackgroundWork, SlowCommand, StateMachine};
 use crate::storage::{Lacking, SnapshotError, SnapshotStore};
 
 /// Work to be run by the owner of a replica, on any thread, and brought back with

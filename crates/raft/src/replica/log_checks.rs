@@ -4,7 +4,7 @@
 use super::job::JobKind;
 use super::{Completion, Fatal, Replica};
 use crate::node::Position;
-use crate::state_machine::StateMachine;
+use crate::storage::state_machine::StateMachine;
 use crate::storage::{Floor, FloorWrite, LogError};
 
 impl<M: StateMachine> Replica<M> {

@@ -5,7 +5,7 @@ use crate::node::{
     AddressUrls, Change, Configuration, Index, Member, Payload, ProposeError, ReservationChange,
     Start, Term,
 };
-use crate::state_machine::StateMachine;
+use crate::storage::state_machine::StateMachine;
 
 impl<M: StateMachine> Replica<M> {
     /// Campaigns without waiting for an election timeout, because the cluster is new.

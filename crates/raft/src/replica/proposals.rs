@@ -7,7 +7,7 @@ use super::{Completion, Proposed, Replica, Token};
 use crate::node::{
     Entry, Index, NodeId, Payload, Position, ProposalEnded, ProposalOutcome, ProposeError, RoleName,
 };
-use crate::state_machine::StateMachine;
+use crate::storage::state_machine::StateMachine;
 
 /// A batch waits no longer for further commands. On a long link, waiting for the previous commit
 /// would double the latency.

@@ -10,7 +10,7 @@ use std::io;
 use super::Replica;
 use super::job::JobKind;
 use crate::node::Index;
-use crate::state_machine::StateMachine;
+use crate::storage::state_machine::StateMachine;
 
 /// The progress of a purge.
 #[doc(hidden)]

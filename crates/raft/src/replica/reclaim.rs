@@ -9,8 +9,8 @@
 use super::Replica;
 use super::job::JobKind;
 use crate::node::{Index, SnapshotId};
-use crate::state_machine::StateMachine;
 use crate::storage::LogStore;
+use crate::storage::state_machine::StateMachine;
 
 /// The most checks between two attempts to write a snapshot that keeps failing.
 const BACKOFF_CHECKS_MAX: u32 = 64;

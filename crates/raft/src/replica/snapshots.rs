@@ -18,7 +18,7 @@ use super::{Carried, Completion, Replica, Transport};
 use crate::node::{
     Configuration, Member, Node, SnapshotDecision, SnapshotId, SnapshotOffer, SnapshotPoint,
 };
-use crate::state_machine::StateMachine;
+use crate::storage::state_machine::StateMachine;
 use crate::storage::{SnapshotError, SnapshotStore};
 
 /// A snapshot that was received and waits for its install.

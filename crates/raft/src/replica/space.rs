@@ -13,7 +13,7 @@ use std::io;
 use super::Replica;
 use super::job::JobKind;
 use crate::node::{Append, DeleteReserve, Entry, EntryKind, Index, Message};
-use crate::state_machine::StateMachine;
+use crate::storage::state_machine::StateMachine;
 
 /// What a disk has no space for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -51,6 +51,7 @@ mod snapshot_store;
 mod snapshot_trailer;
 mod stale_address;
 mod startup;
+pub(crate) mod state_machine;
 mod unreadable_segments;
 
 #[doc(hidden)]

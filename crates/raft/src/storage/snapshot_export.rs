@@ -16,7 +16,7 @@ use super::snapshot_reader::StateReader;
 use super::snapshot_store::SnapshotOptions;
 use super::snapshot_trailer::{bytes_before_trailer, check_trailer};
 use crate::node::{Configuration, Position, SnapshotId, SnapshotPoint};
-use crate::state_machine::StateMachine;
+use crate::storage::state_machine::StateMachine;
 
 /// A snapshot that is being saved to a file. The file has its name once it is whole and durable;
 /// dropped before that, nothing is left of it.

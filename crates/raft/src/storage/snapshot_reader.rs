@@ -12,7 +12,7 @@ use super::attachments::{AttachmentId, Attachments, read_list};
 use super::snapshot_file::{
     SnapshotError, SnapshotHeader, StateHasher, StopFlag, check_block, to_size,
 };
-use crate::state_machine::StateMachine;
+use crate::storage::state_machine::StateMachine;
 
 /// Smaller states load faster without additional threads.
 pub(super) const PARALLEL_BYTES_MIN: u64 = 4 << 20;

@@ -27,7 +27,7 @@ use super::snapshot_file::{
 };
 use super::snapshot_reader::StateReader;
 use crate::node::{Configuration, Index, Position, SnapshotId, SnapshotPoint, Term};
-use crate::state_machine::StateMachine;
+use crate::storage::state_machine::StateMachine;
 
 mod attached;
 mod parity;

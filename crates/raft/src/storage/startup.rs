@@ -24,7 +24,7 @@ use super::unreadable_segments::UnreadableSegments;
 use crate::node::{
     Boot, Configuration, DurableState, Index, Member, SnapshotId, StateMachineStatus,
 };
-use crate::state_machine::StateMachine;
+use crate::storage::state_machine::StateMachine;
 
 /// What a founded server starts from.
 pub struct StartupState<M> {

@@ -4,7 +4,8 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use raft::bootstrap::{self, BootstrapRunner, InitialCluster, NextStep, Progress};
+use raft::BootstrapRunner;
+use raft::bootstrap::{self, InitialCluster, NextStep, Progress};
 use raft::storage::{DataDir, TornTail};
 use tokio::time::Instant;
 

@@ -2,8 +2,8 @@
 
 use super::*;
 use crate::node::{Index, Position, Term};
-use crate::state_machine::Undecodable;
 use crate::storage::SnapshotOptions;
+use crate::storage::state_machine::Undecodable;
 use std::sync::Arc;
 use wal::sim_disk::SimDisk;
 

@@ -7,7 +7,7 @@ use super::super::identity::IdentityError;
 use super::super::log_store::LogError;
 use super::super::snapshot_file::SnapshotError;
 use crate::node::{ConfigurationError, NodeId};
-use crate::state_machine::Undecodable;
+use crate::storage::state_machine::Undecodable;
 
 /// Why a directory was not recovered or restored. Nothing that counts was changed.
 #[derive(Debug, thiserror::Error)]

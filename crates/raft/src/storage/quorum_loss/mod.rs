@@ -52,7 +52,7 @@ use super::identity::{Identity, IdentityError, IdentityFile, NAME, Stage};
 use super::log_store::LogOptions;
 use crate::bootstrap::{ClusterId, InitialCluster};
 use crate::node::{Configuration, Incarnation, Member, NodeId, Position, Term};
-use crate::state_machine::StateMachine;
+use crate::storage::state_machine::StateMachine;
 
 pub use error::QuorumLossError;
 pub use restore::{

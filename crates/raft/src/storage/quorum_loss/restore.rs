@@ -27,7 +27,7 @@ use crate::bootstrap::{ClusterId, InitialCluster};
 use crate::node::{
     Configuration, Incarnation, Member, NodeId, Position, Reservation, SnapshotPoint, Term,
 };
-use crate::state_machine::StateMachine;
+use crate::storage::state_machine::StateMachine;
 
 /// What a new file system has at its root.
 const LOST_AND_FOUND: &str = "lost+found";

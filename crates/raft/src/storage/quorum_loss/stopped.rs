@@ -12,7 +12,7 @@ use super::super::quarantine::check_not_quarantined;
 use super::error::QuorumLossError;
 use super::surviving_state::{RecoverySource, SurvivingState};
 use crate::node::SnapshotPoint;
-use crate::state_machine::StateMachine;
+use crate::storage::state_machine::StateMachine;
 
 /// The newest snapshot of a directory and all of its log. No server can start there meanwhile.
 #[derive(Debug)]

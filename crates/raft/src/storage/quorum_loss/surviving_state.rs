@@ -19,7 +19,7 @@ use super::error::QuorumLossError;
 use crate::node::{
     Configuration, CorruptEntry, Entry, EntryKind, Fetch, FetchId, Index, Position, Term,
 };
-use crate::state_machine::StateMachine;
+use crate::storage::state_machine::StateMachine;
 
 /// Entries that are read at once.
 const PORTION_BYTES: u64 = 4 << 20;

@@ -21,7 +21,7 @@ use crate::node::{
     Boot, Configuration, ConfigurationParts, Index, Learner, LearnerPlan, Member, Position,
     SnapshotPoint, Term, Voter,
 };
-use crate::state_machine::StateMachine;
+use crate::storage::state_machine::StateMachine;
 
 /// Where the log is copied to, to be worked on.
 const SCRATCH: &str = "scratch";

@@ -18,7 +18,7 @@ use wal::disk::{read_exact_at, uninterrupted, write_all_at};
 use super::super::snapshot_file::{SnapshotError, SnapshotHeader, StopFlag, to_size};
 use super::{Origin, SnapshotStore, Stored};
 use crate::node::SnapshotPoint;
-use crate::state_machine::StateMachine;
+use crate::storage::state_machine::StateMachine;
 
 const MAGIC: &[u8; 8] = b"KVCTLPAR";
 const HEADER_BYTES: usize = 20;

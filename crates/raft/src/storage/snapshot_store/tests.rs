@@ -7,7 +7,7 @@ use bytes::Bytes;
 use wal::sim_disk::SimDisk;
 
 use super::*;
-use crate::state_machine::Undecodable;
+use crate::storage::state_machine::Undecodable;
 
 const AT: Position = Position { index: Index(9), term: Term(2) };
 const OPTIONS: SnapshotOptions = SnapshotOptions {

@@ -6,7 +6,7 @@ use std::io::{self, Read, Write};
 use bytes::Bytes;
 
 use crate::node::Index;
-use crate::storage::{Attachment, Attachments};
+use crate::storage::attachments::{Attachment, Attachments};
 
 /// A deterministic state machine. Given the same commands at the same indexes it must end in the
 /// same state and give the same replies, on every server and in every run: it may look at nothing

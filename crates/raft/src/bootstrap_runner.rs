@@ -2,7 +2,9 @@
 //! done, made durable in its [`DataDir`] before anybody is told. It goes on where a crash has
 //! interrupted it.
 
-use super::{Bootstrap, BootstrapStatus, ClusterId, InitialCluster, NextStep, Presence};
+use crate::bootstrap::{
+    Bootstrap, BootstrapStatus, ClusterId, InitialCluster, NextStep, Presence, Progress,
+};
 use crate::node::{Member, Message, NodeId};
 use crate::storage::{DataDir, DataDirError, LogOptions, Stage};
 
@@ -13,21 +15,6 @@ pub struct BootstrapRunner {
     data_dir: DataDir,
     /// Members that know this server have had time to dial it.
     discovery_is_over: bool,
-}
-
-/// How far the bootstrap has come.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Progress {
-    /// It has durably agreed, and should say so to all others.
-    Agreed,
-    /// It has founded its cluster with this: its log has its first entry.
-    Created(InitialCluster),
-    /// It could go on, but members that know it may not have had time to dial it.
-    Discovering,
-    /// Nothing can be done before others say more, or a person helps.
-    Waiting(NextStep),
-    /// It belongs to a cluster, and its directory can be recovered from.
-    Ready,
 }
 
 impl BootstrapRunner {
