@@ -137,6 +137,39 @@ fn a_client_with_tls_connects_over_a_long_link() {
     }
 }
 
+#[test]
+fn peer_tls_is_switched_on_and_off_with_one_restart_of_each_member() {
+    let (machine, ca) = (Machine::new(), Ca::new("peers"));
+    let members = ["s0", "s1", "s2"].map(|name| member_with_tls(&machine, &ca, name));
+    let list = members.iter().enumerate().map(|(at, (peer, _))| format!("s{at}=http://{peer}"));
+    let list = format!("--initial-cluster={}", Vec::from_iter(list).join(","));
+    let start = |flags: &str, scheme: &str| {
+        let words = flags.split(' ').filter(|it| scheme == "https" || !it.starts_with("--peer-"));
+        let flags = Vec::from_iter(words).join(" ").replace("https", scheme);
+        machine.start(&format!("{flags} {list}"))
+    };
+    let running = members.each_ref().map(|(_, flags)| start(flags, "http"));
+    let mut running = Vec::from(running.map(Member::ready));
+    let orders = [("https", false), ("http", true), ("https", true), ("http", false)];
+    for (scheme, is_update_first) in orders {
+        for (at, (peer, flags)) in members.iter().enumerate() {
+            let other = gateway(&members[(at + 1) % 3].1);
+            let list = other.call("/v3/cluster/member/list", &json!({}));
+            let mut listed = list["members"].as_array().unwrap().iter();
+            let id = &listed.find(|it| it["name"] == format!("s{at}")).unwrap()["ID"];
+            let request = json!({ "ID": id, "peerURLs": [format!("{scheme}://{peer}")] });
+            let is_updated = || other.post("/v3/cluster/member/update", &request).0 == 200;
+            let update = || eventually("the update", LIMIT, || is_updated().then_some(()));
+            is_update_first.then(update);
+            running.remove(0).stop();
+            let restarted = start(flags, scheme);
+            (!is_update_first).then(update);
+            running.push(restarted.ready());
+            members.iter().for_each(|(_, flags)| put(flags));
+        }
+    }
+}
+
 /// Whether each of the next dials to `peer` begins a TLS handshake.
 fn dials_use_tls(peer: &str, count: usize) -> Vec<bool> {
     let (sender, receiver) = std::sync::mpsc::channel();
