@@ -1,5 +1,5 @@
-//! Servers that no cluster lists: they wait, say what to type, and are let in only by name. A server
-//! whose disk was lost is never let in as what it was.
+//! Servers that no cluster lists: they wait, say what to type, and are let in only by name. A
+//! server whose disk was lost is never let in as what it was.
 
 use std::fs;
 use std::net::SocketAddrV4;

@@ -201,6 +201,20 @@ fn a_member_that_verifies_peers_dials_in_plaintext_only_what_the_log_has_as_http
 }
 
 #[test]
+fn a_member_cannot_make_its_peers_leave_tls() {
+    let (machine, ca) = (Machine::new(), Ca::new("peers"));
+    let [(a, first), (b, second)] = ["s0", "s1"].map(|it| member_with_tls(&machine, &ca, it));
+    let list = format!("--initial-cluster=s0=https://{a},s1=https://{b}");
+    let running = [&first, &second].map(|it| machine.start(&format!("{it} {list}")));
+    let [_first, with_https] = running.map(Member::ready);
+    with_https.stop();
+    let with_http = machine.start(&second.replace("https:", "http:")).ready();
+    put(&first);
+    with_http.stop();
+    assert!(!dials_use_tls(&b, 20).contains(&false));
+}
+
+#[test]
 fn a_reload_keeps_the_connections_of_peers_whose_certificates_have_expired() {
     let (machine, ca) = (Machine::new(), Ca::new("peers"));
     let members = ["s0", "s1"].map(|name| member_with_tls(&machine, &ca, name));

@@ -4,19 +4,39 @@
 //! is closed, nothing shows the rollback, and it must not count until the log records its start.
 
 use kvstore::peer_identity::RejoinStep;
-use raft::node::Change;
-use wal::sim_disk::Random;
+use raft::node::{Change, Incarnation};
+use raft::storage::DataDir;
+use wal::sim_disk::{Random, SimDisk};
 
 use super::happening::Happening;
 use super::plan::Plan;
 use super::rng::RandomExt;
-use super::server::RESTART_MICROS;
+use super::server::{CLUSTER, LIVES_APART, RESTART_MICROS, Server};
 use super::world::World;
 use crate::check::Broken;
 
 pub(super) fn plan_rollbacks(plan: &mut Plan, rng: &mut Random) {
     if plan.closed_dials == 0 && !plan.is_restored && plan.founders >= 3 && rng.permille(250) {
         plan.rollback_permille = 700;
+    }
+}
+
+impl Server {
+    /// An older copy takes the place of its disk. If peers would report that, the server has taken
+    /// another incarnation by its next start.
+    fn put_back(&mut self, copy: SimDisk, is_reported: bool) {
+        let (id, life) = (self.member().id, self.life);
+        self.disk.clear_faults();
+        let latest = DataDir::open(self.disk.disk(), id, CLUSTER, || Incarnation(life));
+        let boot = latest.map_or(4 * life, |it| it.identity().boot.0);
+        (self.disk, self.is_short_of_space) = (copy, false);
+        let open = || DataDir::open(self.disk.disk(), id, CLUSTER, || Incarnation(life));
+        // Frames outlive their connections here, so no boot number may be used again.
+        while open().expect("the copy is intact").identity().boot.0 <= boot {}
+        if is_reported {
+            self.incarnation.0 += LIVES_APART;
+            open().expect("it is intact").reincarnate(self.incarnation).expect("its disk works");
+        }
     }
 }
 

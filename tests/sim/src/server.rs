@@ -41,7 +41,7 @@ const TICK: Duration = Duration::from_micros(TICK_MICROS);
 const TICK_MICROS: u64 = 5 * MILLISECOND;
 
 /// Between the numbers of two lives of one server.
-const LIVES_APART: u64 = 16;
+pub(super) const LIVES_APART: u64 = 16;
 
 /// The tokens of the operator begin here, above those of the service.
 const FIRST_NAME: u64 = 1 << 32;
@@ -60,7 +60,7 @@ pub(super) const TIMING: Timing =
 pub(super) struct Server {
     pub(super) number: usize,
     /// The life of its directory.
-    incarnation: Incarnation,
+    pub(super) incarnation: Incarnation,
     /// Which of its disks it has.
     disk_number: u128,
     /// Its directory belongs to a member of the cluster.
@@ -319,23 +319,6 @@ impl Server {
         process.data_dir.reincarnate(incarnation).expect("its disk works");
         process.driver.replica_mut().reincarnate(incarnation);
         self.incarnation = incarnation;
-    }
-
-    /// An older copy takes the place of its disk. If peers would report that, the server has taken
-    /// another incarnation by its next start.
-    pub(super) fn put_back(&mut self, copy: SimDisk, is_reported: bool) {
-        let (id, life) = (self.member().id, self.life);
-        self.disk.clear_faults();
-        let latest = DataDir::open(self.disk.disk(), id, CLUSTER, || Incarnation(life));
-        let boot = latest.map_or(4 * life, |it| it.identity().boot.0);
-        (self.disk, self.is_short_of_space) = (copy, false);
-        let open = || DataDir::open(self.disk.disk(), id, CLUSTER, || Incarnation(life));
-        // Frames outlive their connections here, so no boot number may be used again.
-        while open().expect("the copy is intact").identity().boot.0 <= boot {}
-        if is_reported {
-            self.incarnation.0 += LIVES_APART;
-            open().expect("it is intact").reincarnate(self.incarnation).expect("its disk works");
-        }
     }
 
     /// The highest feature level that its program supports and its hold allows.

@@ -44,7 +44,8 @@ pub(super) fn steps(options: &Options, way_back: &WayBack) -> String {
          2. On each member, save its data; one that has not received any has nothing to save:\n    \
          kvctl snapshot save back.db --data {data} --format etcd\n\
          3. Copy the file with the highest term, and then the highest entry, to all voters.\n\
-         4. On each voter, run this with its own values in the first line:\n    {}\n\
+         4. On each voter, run this with its own values in the first line. `peers` lists the \
+         voters at the takeover, so correct it if they have changed since:\n    {}\n\
          5. Start etcd on the voters. Add any learner again, with an empty data directory.",
         if *is_installed { "Stop" } else { "stop" },
         restore.replace('\n', "\n    ")

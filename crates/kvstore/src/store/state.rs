@@ -228,8 +228,11 @@ impl Store {
     /// What a backup holds, for a program that has this level. It has no history: a restored
     /// cluster could not use it, and it would keep what was deleted.
     pub(crate) fn into_backup(mut self, level: FeatureLevel) -> Store {
-        // The oldest client has level 5. Only tokens, which a backup omits, need level 6.
-        self.level = self.level.min(level);
+        // The oldest client has level 5. Level 6 is needed only for tokens, which a backup omits,
+        // and for skipped revisions.
+        if self.revision().0 <= self.applied {
+            self.level = self.level.min(level);
+        }
         Arc::make_mut(&mut self.auth).drop_tokens();
         self.members = MemberTable::default();
         self.uploads = Uploads::default();

@@ -177,16 +177,20 @@ impl Node {
             transfers: Vec::new(),
             events: Vec::new(),
         };
-        let timer = node.new_timer();
-        if let Role::Follower(follower) = &mut node.role {
+        node.begin_as_follower();
+        Ok(node)
+    }
+
+    fn begin_as_follower(&mut self) {
+        let timer = self.new_timer();
+        if let Role::Follower(follower) = &mut self.role {
             follower.timer = timer;
         }
-        let (term, timeout_ticks) = (hard_state.term, timer.timeout);
-        node.events.push(Event::BecameFollower { term, leader: None, timeout_ticks });
-        node.compact_corrupt_entries();
-        node.report_corruption();
-        node.assert_invariants();
-        Ok(node)
+        let (term, timeout_ticks) = (self.hard_state.term, timer.timeout);
+        self.events.push(Event::BecameFollower { term, leader: None, timeout_ticks });
+        self.compact_corrupt_entries();
+        self.report_corruption();
+        self.assert_invariants();
     }
 }
 

@@ -33,6 +33,36 @@ use super::{Cluster, Outcome, member, render, server_id};
 pub const LIFE: u64 = 100;
 
 impl Cluster {
+    /// Runs one of the commands above, or passes it on.
+    pub fn run_on_members(
+        &mut self,
+        name: &str,
+        arguments: &[&str],
+        output: &mut String,
+    ) -> Outcome {
+        match name {
+            "join" => self.join(arguments),
+            "wipe" => self.wipe(arguments),
+            "reincarnate" => self.reincarnate(arguments),
+            "copy" => self.copy(server_id(arguments.first())?),
+            "swap" => self.swap(server_id(arguments.first())?),
+            "replacements" => self.replacements(arguments),
+            "dialed" => self.hear_start(arguments, true),
+            "undialed" => self.hear_start(arguments, false),
+            "record" => {
+                self.server(server_id(arguments.first())?)?.node().map(|it| _ = it.record_starts())
+            }
+            "counts" => self.counts(arguments, output),
+            "change" => self.change(arguments, output),
+            "reserve" => self.reserve(arguments, output),
+            "claim" => self.claim(arguments, output),
+            "transfer" => self.transfer(arguments, output),
+            "handover" => self.hand_over(arguments, output),
+            "members" => self.members(arguments, output),
+            other => self.run_on_network(other, arguments, output),
+        }
+    }
+
     pub fn join(&mut self, arguments: &[&str]) -> Outcome {
         let id = server_id(arguments.first())?;
         let number = number_of(id);

@@ -108,22 +108,6 @@ impl Cluster {
             }
             "disk" => self.disk(arguments)?,
             "gone" => self.gone(arguments)?,
-            "join" => self.join(arguments)?,
-            "wipe" => self.wipe(arguments)?,
-            "reincarnate" => self.reincarnate(arguments)?,
-            "copy" => self.copy(server_id(arguments.first())?)?,
-            "swap" => self.swap(server_id(arguments.first())?)?,
-            "replacements" => self.replacements(arguments)?,
-            "dialed" => self.hear_start(arguments, true)?,
-            "undialed" => self.hear_start(arguments, false)?,
-            "record" => _ = self.server(server_id(arguments.first())?)?.node()?.record_starts(),
-            "counts" => self.counts(arguments, output)?,
-            "change" => self.change(arguments, output)?,
-            "reserve" => self.reserve(arguments, output)?,
-            "claim" => self.claim(arguments, output)?,
-            "transfer" => self.transfer(arguments, output)?,
-            "handover" => self.hand_over(arguments, output)?,
-            "members" => self.members(arguments, output)?,
             "room" => self.room(arguments)?,
             "snapshot" => self.server(server_id(arguments.first())?)?.node()?.want_snapshot(),
             "snapshots" => self.hold_snapshots(arguments)?,
@@ -149,7 +133,7 @@ impl Cluster {
                     let _ = writeln!(output, "{}", render::envelope(envelope));
                 }
             }
-            other => self.run_on_network(other, arguments, output)?,
+            other => self.run_on_members(other, arguments, output)?,
         }
         self.carry_out(output);
         Ok(())

@@ -54,9 +54,11 @@ impl Native {
 async fn send(
     client: &ClientConnection,
     request_id: u64,
-    (point, image): (SnapshotPoint, Store),
+    (mut point, image): (SnapshotPoint, Store),
     format: Format,
 ) {
+    // Recorded starts are of no use in a backup, and the oldest client cannot decode them.
+    point.configuration = point.configuration.with_starts(&[]);
     let begin = SnapshotPart::Begin {
         index: point.position.index.0,
         term: point.position.term.0,

@@ -12,9 +12,9 @@ use raft::storage::DirEpoch;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
-use super::PeerCredential;
 use super::other_program::OtherProgram;
 use super::relocation::Listing;
+use super::{PeerCredential, ack_timeout};
 use crate::config::{TlsMode, Url, host_of, socket_path};
 use crate::peer_identity::PeerSession;
 use crate::server::events::etcd;
@@ -36,10 +36,6 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long the TLS handshake may take, and then the hello. Packets may be lost, a proxy may have
 /// to connect first, and the other server may look up the names in this server's certificate.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
-
-/// How long data may stay unacknowledged in addition to an election timeout. On a long link, a
-/// packet may then be lost twice.
-const RETRANSMISSION_TIME: Duration = Duration::from_secs(1);
 
 /// How long a dial may take before the next URL of the same peer is tried in parallel.
 const NEXT_URL_AFTER: Duration = Duration::from_millis(100);
@@ -240,7 +236,12 @@ impl Server {
             return None;
         }
         let (member, _) = local.members()?.addresses().find(|(_, at)| *at == address)?;
-        authorizer.published_schemes.has_tls(local.replica_mut()?, member).map(Scheme::of)
+        let (me, replica) = (local.me, local.replica_mut()?);
+        let mut published = |member| authorizer.published_schemes.has_tls(replica, member);
+        // A peer publishes its scheme itself, so it must not be able to leave TLS that way. Only a
+        // server that has just switched to TLS, and was published as http, trusts that scheme.
+        let may_use_plaintext = tls.is_none() || published(me) == Some(false);
+        published(member).filter(|has_tls| *has_tls || may_use_plaintext).map(Scheme::of)
     }
 }
 
@@ -286,7 +287,7 @@ async fn open(
     let socket = connect_within(source, address, limit(server, CONNECT_TIMEOUT)).await?;
     // What the other side does not acknowledge for so long is lost with the connection: after a
     // partition a new one works at once, where the old one would wait for its own timers.
-    let unacknowledged_max = server.borrow().settings.election_timeout_max() + RETRANSMISSION_TIME;
+    let unacknowledged_max = ack_timeout::short(&server.borrow().settings);
     if socket_path(address).is_none() {
         platform::set_unacknowledged_max(&socket, unacknowledged_max)?;
     }

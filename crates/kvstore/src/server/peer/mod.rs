@@ -49,6 +49,7 @@ mod relocation;
 pub(super) mod repair;
 mod report_cache;
 mod rollback;
+mod rollback_state;
 mod snapshot_channel;
 pub(super) mod snapshots;
 #[cfg(test)]
@@ -71,7 +72,7 @@ use self::join_requests::{JoinRequest, JoinRequests};
 pub(super) use self::own_address::OwnAddress;
 pub(super) use self::relocation::Relocation;
 use self::report_cache::ReportCache;
-pub(super) use self::rollback::Rollback;
+pub(super) use self::rollback_state::Rollback;
 use super::local::LocalMember;
 use crate::config::Config;
 use crate::peer_identity::{KnownPeers, SILENCE_MAX};

@@ -2,9 +2,11 @@
 
 use std::cell::Cell;
 use std::rc::Rc;
+use std::time::Duration;
 
 use bytes::BytesMut;
 use raft::bootstrap::BootstrapStatus;
+use tokio::time::Instant;
 
 use super::credential::PeerCredential;
 use crate::peer_identity::PeerSession;
@@ -20,8 +22,12 @@ pub(super) struct OpenConnection {
     pub(super) session: PeerSession,
     /// The certificate that must keep naming the other side.
     pub(super) certificate: Option<PeerCredential>,
-    /// See [`ack_timeout`](super::ack_timeout).
-    pub(super) has_long_timeout: Cell<bool>,
+    /// The timeout that [`ack_timeout`](super::ack_timeout) has set last.
+    pub(super) ack_timeout: Cell<Duration>,
+    /// The bytes that were queued since that timeout was last checked.
+    pub(super) new_bytes: Cell<u64>,
+    /// When it last carried much data.
+    pub(super) last_bulk: Cell<Option<Instant>>,
     is_to_flush: Cell<bool>,
 }
 
@@ -31,8 +37,16 @@ impl OpenConnection {
         session: PeerSession,
         certificate: Option<PeerCredential>,
     ) -> Rc<Self> {
-        let (has_long_timeout, is_to_flush) = Default::default();
-        Rc::new(Self { socket, session, certificate, has_long_timeout, is_to_flush })
+        let (ack_timeout, new_bytes, last_bulk, is_to_flush) = Default::default();
+        Rc::new(Self {
+            socket,
+            session,
+            certificate,
+            ack_timeout,
+            new_bytes,
+            last_bulk,
+            is_to_flush,
+        })
     }
 
     /// Tells the other side what this server says of itself.
@@ -52,7 +66,9 @@ impl OpenConnection {
         if self.socket.append(fill).is_ok() {
             self.is_to_flush.set(true);
         }
-        self.socket.queued_bytes().saturating_sub(before) as u64
+        let bytes = self.socket.queued_bytes().saturating_sub(before) as u64;
+        self.new_bytes.update(|new| new + bytes);
+        bytes
     }
 
     pub(super) fn flush(&self) {

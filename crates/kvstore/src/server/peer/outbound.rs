@@ -249,8 +249,8 @@ async fn serve(
             PeerWarning::RolledBack,
             format!(
                 "{id} runs on a data directory that was rolled back: {}. No messages are sent to \
-                 it until it has rejoined as a new member. If it cannot connect to its peers, start it \
-                 with an empty directory and --join, then run `kvctl member replace {id}`",
+                 it until it has rejoined as a new member. If it does not, start it with an empty \
+                 directory and --join, then run `kvctl member replace {id}`",
                 rollback_evidence(session.epoch, seen)
             ),
         )),

@@ -27,25 +27,6 @@ const ELECTION_MAX: Duration = Duration::from_secs(20);
 /// How many revisions are skipped if the clock cannot choose the next one.
 const GAP_WITHOUT_CLOCK: u64 = 1 << 36;
 
-/// What a server remembers of rollbacks in its cluster.
-#[derive(Debug, Default)]
-pub(crate) struct Rollback {
-    /// This process has given up its incarnation because of a report. It does so only once.
-    is_reported: bool,
-    /// Since when the new incarnations of all voters are present.
-    electing_since: Option<Instant>,
-    /// Why the cluster cannot continue.
-    obstacle: Option<String>,
-    /// A warning has said that writes may be lost.
-    has_reported_loss: bool,
-}
-
-impl Rollback {
-    pub(in crate::server) fn warning(&self) -> Option<String> {
-        self.obstacle.clone()
-    }
-}
-
 /// The servers that may say of this one that it runs on an older copy.
 fn reporters(local: &LocalMember) -> BTreeSet<ServerAddr> {
     let created_with = local.data_dir().and_then(DataDir::initial_cluster);

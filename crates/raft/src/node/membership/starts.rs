@@ -11,9 +11,9 @@
 //!   remember anything that an earlier one has promised. If the leader could not dial it either,
 //!   the record is *exclusive*: the start may be a copy, so the original may lack the entries that
 //!   it acknowledges. No other start of that member counts until the leader records that one.
-//! - **All voters agree,** and those that may be copies are no quorum by themselves. Any other quorum
-//!   then includes a voter that was not copied. This lets a cluster elect a leader if no majority
-//!   of its members can dial each other.
+//! - **All voters agree,** and those that may be copies are no quorum by themselves. Any other
+//!   quorum then includes a voter that was not copied. This lets a cluster elect a leader if no
+//!   majority of its members can dial each other.
 
 use std::sync::Arc;
 

@@ -144,7 +144,9 @@ impl Sender {
             return;
         }
         if sending.files.len() > 2 * PREFETCHED_FILES_MAX {
-            sending.files.pop_front();
+            // The file that the receiver has fetched must stay.
+            let oldest = sending.files.iter().position(|file| file.is_prefetched);
+            sending.files.remove(oldest.unwrap_or(0));
         }
         let file = File { id: snapshot, next: 0, until, ready: None, is_prefetched: true };
         sending.files.push_back(file);

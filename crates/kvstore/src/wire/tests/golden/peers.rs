@@ -76,7 +76,8 @@ fn of_every_kind() -> Vec<(&'static str, Message)> {
             Message::PreVoteGrantedIfUnanimous { campaign },
         "vote-granted-if-unanimous" Message::VoteGrantedIfUnanimous =>
             Message::VoteGrantedIfUnanimous,
-        "start-request" Message::StartRequest { .. } => Message::StartRequest { member: member("s2", 7) },
+        "start-request" Message::StartRequest { .. } =>
+            Message::StartRequest { member: member("s2", 7) },
     })
 }
 

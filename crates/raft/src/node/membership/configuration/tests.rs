@@ -47,8 +47,19 @@ fn all_parts_survive_their_encoding_in_these_very_bytes() {
 }
 
 #[test]
+fn recorded_starts_survive_their_encoding_in_these_very_bytes() {
+    let start = |member| RecordedStart { member, nonce: 300, is_exclusive: true };
+    let starts = [start(member("s1", 7)), start(member("s2", 1))];
+    let configuration = Configuration::new(vec![voter("s1", 7)]).unwrap().with_starts(&starts);
+    let bytes = configuration.encode();
+    let golden = b"\x05\x01\x02s1\x07\x04s1:1\x00\x00\x00\x00\x00\x00\x01\x02s1\x07\xac\x02\x01";
+    assert_eq!(&bytes[..], golden, "only the start of a member is kept");
+    assert_eq!(Configuration::decode(&bytes), Ok(configuration));
+}
+
+#[test]
 fn bytes_that_are_no_configuration_are_refused() {
-    assert_eq!(Configuration::decode(b"\x05\x00"), Err(ConfigurationError::Version(5)));
+    assert_eq!(Configuration::decode(b"\x06\x00"), Err(ConfigurationError::Version(6)));
     for bytes in [b"".as_slice(), b"\x01", b"\x01\x00\x00", b"\x02\x00\x00"] {
         let refused = Configuration::decode(bytes);
         assert!(matches!(refused, Err(ConfigurationError::Malformed(_))), "{bytes:?}");
