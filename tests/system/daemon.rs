@@ -14,6 +14,7 @@ use kvstore::wire::handshake::{Answer, ClusterClaim, RefusedReason, VersionRange
 use rustix::fs::{Mode, OFlags, mkfifoat};
 use rustix::process::{Pid, Signal, kill_process};
 use verify::cluster::{Cluster, EventStream, Raw, clean_command, eventually, run, terminal};
+use verify::mount::cannot_mount;
 use verify::trials::{Trial, missing, trial};
 
 const KVCTL: &str = env!("CARGO_BIN_EXE_kvctl-under-test");
@@ -23,7 +24,7 @@ const LIMIT: Duration = Duration::from_secs(20);
 const STOP_LIMIT: Duration = Duration::from_secs(5);
 
 pub(crate) fn trials() -> Vec<Trial> {
-    let (resolver, systemd) = (cannot_hang_look_ups(), missing(&["systemd-analyze"]));
+    let (resolver, systemd) = (cannot_mount(), missing(&["systemd-analyze"]));
     let systemd = systemd.as_deref();
     vec![
         trial("daemon::ignored_signals_stay_ignored", None, ignored_signals),
@@ -290,11 +291,11 @@ fn private_files() {
     server.stop();
 }
 
-/// A name whose look-up hangs: the resolver looks for another name of it in a file, and that is a
-/// pipe into which nobody writes. No name server is asked.
+/// A name whose lookup hangs, because `/etc/hosts` is a pipe into which nothing is written. No name
+/// server is asked.
 struct HangingName {
     _directory: tempfile::TempDir,
-    aliases: PathBuf,
+    hosts: PathBuf,
 }
 
 impl HangingName {
@@ -302,9 +303,9 @@ impl HangingName {
 
     fn new() -> HangingName {
         let directory = tempfile::tempdir().expect("a directory can be made");
-        let aliases = directory.path().join("aliases");
-        mkfifoat(rustix::fs::CWD, &aliases, Mode::RUSR | Mode::WUSR).expect("a pipe can be made");
-        HangingName { _directory: directory, aliases }
+        let hosts = directory.path().join("hosts");
+        mkfifoat(rustix::fs::CWD, &hosts, Mode::RUSR | Mode::WUSR).expect("a pipe can be made");
+        HangingName { _directory: directory, hosts }
     }
 
     /// Has the configuration say that a server listens at this name; returns that address.
@@ -317,41 +318,30 @@ impl HangingName {
         named
     }
 
+    /// A line for `sh` that runs `$0` with its arguments where the pipe is mounted.
+    fn script(&self) -> String {
+        let mount = format!("mount --bind {} /etc/hosts", self.hosts.display());
+        format!("exec unshare -m sh -c '{mount} && exec \"$0\" \"$@\"' \"$0\" \"$@\"")
+    }
+
     /// The end to write into, once somebody looks the name up; who holds it keeps them waiting.
     fn looked_up(&self) -> Option<File> {
         let nonblocking = i32::try_from(OFlags::NONBLOCK.bits()).expect("a small number");
-        OpenOptions::new().write(true).custom_flags(nonblocking).open(&self.aliases).ok()
+        OpenOptions::new().write(true).custom_flags(nonblocking).open(&self.hosts).ok()
     }
-}
-
-fn cannot_hang_look_ups() -> Option<&'static str> {
-    let reason = Some("needs a resolver that reads HOSTALIASES");
-    let name = HangingName::new();
-    let mut command = Command::new("getent");
-    command.args(["ahosts", HangingName::NAME]).env("HOSTALIASES", &name.aliases);
-    let Ok(mut child) = command.stdout(Stdio::null()).spawn() else { return reason };
-    let hangs = eventually("a look-up to end or to hang", LIMIT, || {
-        let has_ended = child.try_wait().expect("it is ours").is_some();
-        let hangs = name.looked_up();
-        (has_ended || hangs.is_some()).then_some(hangs)
-    });
-    let _ = child.kill();
-    let _ = child.wait();
-    hangs.is_none().then_some(reason).flatten()
 }
 
 fn hanging_look_up() {
     let name = HangingName::new();
     let cluster = Cluster::new(KVCTL, 2);
     let named = name.replace_address(&cluster, "s2");
-    let mut command = Service::command(&cluster, "");
-    command.env("HOSTALIASES", &name.aliases);
+    let command = Service::command(&cluster, &name.script());
     let server = Service::spawn(command);
     let _hangs = eventually("the server to look up the other", LIMIT, || name.looked_up());
     server.listening().stop();
 
-    let mut command = clean_command(KVCTL);
-    command.env("HOSTALIASES", &name.aliases);
+    let mut command = clean_command("sh");
+    command.args(["-c", &name.script(), KVCTL]);
     let start = Instant::now();
     let get = run(command, &["get", "a", "-e", &named, "--timeout", "1s"], b"");
     assert_ne!(get.code, Some(0));
@@ -363,8 +353,7 @@ fn signals_during_start() {
     let name = HangingName::new();
     let cluster = Cluster::new(KVCTL, 1);
     name.replace_address(&cluster, "s1");
-    let mut command = Service::command(&cluster, "");
-    command.env("HOSTALIASES", &name.aliases);
+    let command = Service::command(&cluster, &name.script());
     let mut server = Service::spawn(command);
     let hangs = eventually("the look-up", LIMIT, || name.looked_up());
     server.signal(Signal::HUP);

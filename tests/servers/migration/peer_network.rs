@@ -165,7 +165,10 @@ fn peer_tls_is_switched_on_and_off_with_one_restart_of_each_member() {
             let restarted = start(flags, scheme);
             (!is_update_first).then(update);
             running.push(restarted.ready());
-            members.iter().for_each(|(_, flags)| put(flags));
+            for (_, flags) in &members {
+                put(flags);
+                gateway(flags).wait_until_healthy();
+            }
         }
     }
 }

@@ -155,6 +155,8 @@ pub struct Node {
     first_commands: Vec<Payload>,
     /// The start from which the messages of each other server come.
     starts: BTreeMap<Member, Start>,
+    /// How much longer a start that does not count is expected to be recorded.
+    record_ticks_left: u32,
     durability: Durability,
     disk: DiskLatency,
     repair: Repair,
@@ -198,6 +200,7 @@ impl Node {
         self.tick_snapshots();
         self.tick_orphans();
         self.space.tick();
+        self.record_ticks_left = self.record_ticks_left.saturating_sub(1);
         let (term, me) = (self.hard_state.term, self.config.me);
         let timeout_ticks = self.read_index_timeout_ticks();
         match &mut self.role {

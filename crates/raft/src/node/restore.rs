@@ -152,6 +152,7 @@ impl Node {
             replacements: None,
             first_commands: Vec::new(),
             starts: BTreeMap::new(),
+            record_ticks_left: 0,
             durability: Durability::restore(last.index, hard_state),
             role: Role::Follower(follower_of_nobody()),
             repair: Repair::new(corrupt),

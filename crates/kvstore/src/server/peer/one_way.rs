@@ -16,6 +16,7 @@ use crate::peer_identity::PeerSession;
 use crate::server::state::{Server, SharedServer};
 use crate::server::warnings::PeerWarning;
 use crate::store::FeatureLevel;
+use crate::wire::texts::CHECK_THE_NETWORK;
 
 /// How often an accepted connection checks whether it is needed for sending.
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
@@ -68,7 +69,7 @@ impl Server {
         let (member, ServerAddr { id, address }) = (open.session.member, &connection.to);
         let text = format!(
             "{id} cannot be reached at {address}, so this server uses the connection that {id} has \
-             made; check that address, its name and the firewall"
+             made; {CHECK_THE_NETWORK}"
         );
         let Server { warnings, local, peers, .. } = self;
         warnings.warn_about_peer(local, peers, member, PeerWarning::Unverified, text);

@@ -30,6 +30,9 @@ use crate::node::types::Member;
 /// With more starts than this, a node forgets those of servers that are not members.
 const KNOWN_STARTS_MAX: usize = 4 * Configuration::MEMBERS_MAX as usize;
 
+/// For how many election timeouts a server expects a new start to be recorded.
+const RECORD_TIMEOUTS: u32 = 3;
+
 /// The start of a member from which messages come.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct Start {
@@ -87,7 +90,11 @@ impl Node {
             let current = self.membership.current();
             self.starts.retain(|member, start| !start.is_dialed || current.contains(*member));
         }
-        let Some(earlier) = self.starts.insert(member, start) else { return };
+        let earlier = self.starts.insert(member, start);
+        if !self.counts(member) {
+            self.record_ticks_left = RECORD_TIMEOUTS * self.config.election_ticks_max;
+        }
+        let Some(earlier) = earlier else { return };
         let last = self.log.last().index;
         // The acknowledgements of a start that did not count must not pass to one that does.
         if earlier.nonce != start.nonce
@@ -116,6 +123,15 @@ impl Node {
         let is_committed = !current.is_joint() || self.membership.index() <= self.commit;
         current.counts(member, start)
             && (is_committed || self.membership.before().counts(member, start))
+    }
+
+    /// Whether a voter has just started, and does not count yet. Until it does, the cluster may not
+    /// survive the stop of another member.
+    #[must_use]
+    pub fn awaits_record(&self) -> bool {
+        let is_uncounted =
+            |it: &Voter| self.starts.contains_key(&it.member) && !self.counts(it.member);
+        self.record_ticks_left > 0 && self.membership.current().voting().any(is_uncounted)
     }
 
     /// Whether these voters are a quorum: a majority that counts, or all of them.
