@@ -70,7 +70,7 @@ fn expect_rejoin(cluster: &mut Cluster, id: &str) {
     cluster.server(id).events().wait_for("its replacement", LIMIT, is_final);
     eventually("three voters", LIMIT, || {
         let list = cluster.kvctl(&["member", "list", "-o", "json"]);
-        let list = (list.code == Some(0)).then(|| list.stdout)?;
+        let list = (list.code == Some(0)).then_some(list.stdout)?;
         (list.matches("\"voter\"").count() == 3 && !list.contains("learner")).then_some(())
     });
     cluster.wait_until_level(LIMIT);

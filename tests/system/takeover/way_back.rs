@@ -63,9 +63,9 @@ pub(super) fn as_printed() {
     site.extra[1] = "--wal-dir 'the log'".to_owned();
     let mut members = site.start_etcd();
     site.put(0, "value");
-    for member in 0..2 {
-        end(&mut members[member], Signal::KILL);
-        members[member] = site.start("kvctl etcd", member);
+    for (number, member) in members.iter_mut().enumerate().take(2) {
+        end(member, Signal::KILL);
+        *member = site.start("kvctl etcd", number);
     }
     members[0].wait_for_text("ready to serve");
     let last = site.put(0, "last");

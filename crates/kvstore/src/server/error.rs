@@ -45,7 +45,7 @@ pub enum ServeError {
     )]
     JoinedLater {
         /// What the configuration lists instead.
-        unlisted: ConfigError,
+        unlisted: Box<ConfigError>,
         /// The directory.
         path: PathBuf,
     },

@@ -262,7 +262,7 @@ fn cluster_and_address(launch: &Launch, data: &Path) -> Result<(String, String),
     let listed = config.server(&launch.id).map(|server| server.address.clone());
     if launch.join.is_none() {
         let listed = listed.map_err(|unlisted| match data.is_dir() {
-            true => ServeError::JoinedLater { unlisted, path: data.to_owned() },
+            true => ServeError::JoinedLater { unlisted: Box::new(unlisted), path: data.to_owned() },
             false => unlisted.into(),
         })?;
         return Ok((config.cluster.clone(), launch.address.clone().unwrap_or(listed)));

@@ -39,6 +39,7 @@ pub struct Recipient {
 
 /// A message between servers, as the receiver reads it.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[allow(clippy::large_enum_variant, reason = "a message is handled at once, and never stored")]
 pub enum PeerMessage {
     /// One of Raft's messages, with its sender's term.
     Raft {

@@ -87,7 +87,7 @@ pub enum WireError {
 enum PacketBody<'a> {
     Raft(Member, Member, Term, #[serde(borrow)] MessageBody<'a>),
     Snapshot(Member, Member, SnapshotId, #[serde(borrow)] SnapshotMessageBody<'a>),
-    Bootstrap(Member, BootstrapStatus),
+    Bootstrap(Member, Box<BootstrapStatus>),
 }
 
 impl Packet {
@@ -107,7 +107,9 @@ impl Packet {
             Packet::Snapshot(SnapshotEnvelope { from, to, snapshot, message }) => {
                 PacketBody::Snapshot(*from, *to, *snapshot, SnapshotMessageBody::new(message))
             }
-            Packet::Bootstrap(from, status) => PacketBody::Bootstrap(*from, status.clone()),
+            Packet::Bootstrap(from, status) => {
+                PacketBody::Bootstrap(*from, Box::new(status.clone()))
+            }
         };
         let mut bytes =
             postcard::to_extend(&(VERSION, body), vec![0; HEADER_BYTES]).map_err(invalid)?;
@@ -145,7 +147,7 @@ impl Packet {
                 let message = message.into_message(bytes);
                 Packet::Snapshot(SnapshotEnvelope { from, to, snapshot, message })
             }
-            PacketBody::Bootstrap(from, status) => Packet::Bootstrap(from, status),
+            PacketBody::Bootstrap(from, status) => Packet::Bootstrap(from, *status),
         })
     }
 

@@ -88,7 +88,9 @@ impl Server {
         match step {
             None => {}
             Some(RejoinStep::Replace(member)) => {
-                if local.replica_mut().is_some_and(|it| it.replace_incarnation(member)) {
+                let has_begun =
+                    local.replica_mut().is_some_and(|it| it.replace_incarnation(member));
+                if has_begun {
                     self.inbox.wake();
                 }
             }
