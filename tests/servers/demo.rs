@@ -353,9 +353,10 @@ fn a_crash_and_a_restart_are_explained_and_a_partition_gets_no_advice() {
     expect(&mut demo, ".kill s1", "Raft itself would wait for an election timeout");
     expect(&mut demo, ".start s1", "A server keeps its log, its term and its vote on disk");
     demo.enter(".cut s3");
-    let advises = |at| request(at, "GET /v1/cluster?local", "", "").1.contains("check that");
-    eventually("the server's own advice", LIMIT, || advises(&s3).then_some(()));
-    assert!(!advises(&page));
+    let report = |at| request(at, "GET /v1/cluster?local", "", "").1;
+    eventually("the server's own advice", LIMIT, || report(&s3).find("check that"));
+    let shown = report(&page);
+    assert!(!shown.contains("check that"), "{shown}");
     expect(&mut demo, ".status", "cluster demo");
     assert!(!demo.lines().concat().contains("check that"));
 }

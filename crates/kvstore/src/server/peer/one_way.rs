@@ -66,6 +66,10 @@ impl Server {
         }
         self.local.bootstrap_status().inspect(|status| open.send_bootstrap_status(status));
         self.inbox.push_connected(open.session.member);
+        // If a dial has reached this start, the failure of the next one has a warning of its own.
+        if !self.peers.known.is_undialed(open.session.member) {
+            return;
+        }
         let (member, ServerAddr { id, address }) = (open.session.member, &connection.to);
         let text = format!(
             "{id} cannot be reached at {address}, so this server uses the connection that {id} has \
