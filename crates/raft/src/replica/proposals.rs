@@ -14,7 +14,7 @@ use crate::storage::state_machine::StateMachine;
 const BATCH_TICKS_MAX: u32 = 2;
 
 impl<M: StateMachine> Replica<M> {
-    /// See [`Node::set_in_flight_bytes_max`].
+    /// See [`crate::node::Node::set_in_flight_bytes_max`].
     pub fn set_in_flight_bytes_max(&mut self, bytes: u64) {
         self.node.set_in_flight_bytes_max(bytes);
     }
