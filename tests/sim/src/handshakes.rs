@@ -111,7 +111,10 @@ impl World {
             Some(up) => {
                 self.network.connect(way, up);
                 match purpose {
-                    Purpose::Raft => self.send_bootstrap_status(from, to),
+                    Purpose::Raft => {
+                        self.send_bootstrap_status(from, to)?;
+                        self.begin_sending_on_accepted((to, from))
+                    }
                     Purpose::Snapshots => {
                         self.wake(from);
                         Ok(())

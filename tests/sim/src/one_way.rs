@@ -60,6 +60,14 @@ impl World {
         (is_heard && self.network.up(((from, to), Purpose::Raft)).is_none()).then_some(way)
     }
 
+    /// A server sends its status first on each connection that it uses, also on an accepted one.
+    pub(super) fn begin_sending_on_accepted(&mut self, (from, to): Path) -> Result<(), Broken> {
+        if self.is_dial_closed((from, to)) && self.accepted_way((from, to)).is_some() {
+            self.send_bootstrap_status(from, to)?;
+        }
+        Ok(())
+    }
+
     /// Begins to hear the caller of a connection that no dial has reached. False if it is refused.
     pub(super) fn admit_undialed(&mut self, way: ConnectionKey) -> Result<bool, Broken> {
         let ((from, server), _) = way;
