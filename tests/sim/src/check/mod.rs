@@ -37,7 +37,7 @@ use std::fmt;
 use model::Mismatch;
 
 /// The names of all invariants.
-pub const INVARIANTS: [&str; 107] = [
+pub const INVARIANTS: [&str; 108] = [
     "a checkpoint keeps the TTL",
     "a command has the model's verdict",
     "a contender gets its lock",
@@ -55,6 +55,7 @@ pub const INVARIANTS: [&str; 107] = [
     "a leader counts what it was told",
     "a leader has a quorum's votes",
     "a damaged value is not served",
+    "a rolled-back minority costs no quorum",
     "deletes free a full disk",
     "a leader votes",
     "a lease ends in one revision",
