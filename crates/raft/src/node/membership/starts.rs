@@ -104,6 +104,10 @@ impl Node {
         {
             *progress = Progress::new(last);
         }
+        // What this start has acknowledged so far may complete a quorum now.
+        if start.is_dialed && !earlier.is_dialed && matches!(self.role, Role::Leader(_)) {
+            self.advance_commit();
+        }
     }
 
     fn start_of(&self, member: Member) -> Option<Start> {
