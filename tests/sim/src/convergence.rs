@@ -391,7 +391,8 @@ impl World {
         let has_all = |server: &Server| {
             server.process.as_ref().is_some_and(|process| {
                 let node = process.node();
-                node.applied() == all && node.damaged() == 0 && !process.owes_answers()
+                let is_busy = process.owes_answers() || node.awaits_record();
+                node.applied() == all && node.damaged() == 0 && !is_busy
             })
         };
         let mut counting = servers.iter().filter(|server| self.counts(listed, **server));
