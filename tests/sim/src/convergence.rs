@@ -196,10 +196,19 @@ impl World {
     /// Every request ends, there is a leader, and each of these that it counts on has applied all
     /// that there is and lacks nothing.
     fn come_to_rest(&mut self, who: &'static str, servers: &[usize]) -> Result<(), Broken> {
-        let rest_max = REST_MAX + self.lacking(servers) * ENTRY_MAX;
+        let (lacking, mut is_extended) = (self.lacking(servers), false);
+        let mut rest_max = REST_MAX + lacking * ENTRY_MAX;
         let mut deadline = LivenessDeadline::new(self.now(), rest_max);
         while !self.is_at_rest(servers) {
             if deadline.has_passed(self) {
+                // A server that has joined in the meantime gets the time for what it lacks.
+                if !is_extended && self.lacking(servers) > lacking {
+                    is_extended = true;
+                    let more = self.lacking(servers) * ENTRY_MAX;
+                    rest_max += more;
+                    deadline = LivenessDeadline::new(self.now(), more);
+                    continue;
+                }
                 let state = self.describe();
                 let what = format!("{who}: no rest within {} s; {state}", rest_max / SECOND);
                 let broken = Broken::new("liveness", what);
