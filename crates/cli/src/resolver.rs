@@ -5,7 +5,7 @@
 //! `/etc/hosts`, and a name server that fails or is silent hides the next one. The files are read
 //! for each lookup, and nothing is cached.
 
-use std::net::IpAddr;
+use std::net::{IpAddr, Ipv6Addr, SocketAddr, UdpSocket};
 use std::time::Duration;
 use std::{fs, io, thread};
 
@@ -15,7 +15,7 @@ use hickory_resolver::net::runtime::TokioRuntimeProvider;
 use hickory_resolver::proto::op::Query;
 use hickory_resolver::proto::rr::{Name, RData, RecordType};
 use hickory_resolver::{Hosts, TokioResolver};
-use resolv_conf::Config;
+use resolv_conf::{Config, ScopedIp};
 
 /// Returns the addresses of a host; there is at least one.
 ///
@@ -97,17 +97,21 @@ fn candidates(name: &str, config: &Config) -> Vec<Name> {
 
 /// Tries the name servers in turn, until one knows whether the name has such records.
 async fn query(config: &Config, name: &Name, kind: RecordType) -> io::Result<Vec<RData>> {
-    let servers = Vec::from_iter(config.get_nameservers_or_local().iter().map(IpAddr::from));
+    let servers = config.get_nameservers_or_local();
     let mut failure = io::Error::other("there is no name server");
-    for &ip in (0..config.attempts.max(1)).flat_map(|_| &servers) {
-        let server = match config.use_vc {
-            true => NameServerConfig::tcp(ip),
-            false => NameServerConfig::udp_and_tcp(ip),
+    for ip in (0..config.attempts.max(1)).flat_map(|_| &servers) {
+        let mut server = match config.use_vc {
+            true => NameServerConfig::tcp(ip.into()),
+            false => NameServerConfig::udp_and_tcp(ip.into()),
         };
+        let source = source_in_zone(ip);
+        server.connections.iter_mut().for_each(|connection| connection.bind_addr = source);
         let only = ResolverConfig::from_name_servers(vec![server]);
         let mut builder = TokioResolver::builder_with_config(only, TokioRuntimeProvider::new());
         let options = builder.options_mut();
         options.timeout = Duration::from_secs(config.timeout.max(1).into());
+        // Hickory drops the zone of the source address if it chooses the port.
+        options.os_port_selection = source.is_some();
         (options.attempts, options.use_hosts_file) = (0, ResolveHosts::Never);
         match builder.build().map_err(io::Error::other)?.lookup(name.clone(), kind).await {
             Ok(lookup) => {
@@ -119,4 +123,15 @@ async fn query(config: &Config, name: &Name, kind: RecordType) -> io::Result<Vec
         }
     }
     Err(failure)
+}
+
+/// The local address that reaches a name server such as `fe80::1%eth0`. Hickory accepts no zone for
+/// the server, but a socket that is bound to a link-local address uses that interface.
+fn source_in_zone(server: &ScopedIp) -> Option<SocketAddr> {
+    let ScopedIp::V6(_, Some(_)) = server else { return None };
+    let socket = UdpSocket::bind((Ipv6Addr::UNSPECIFIED, 0)).ok()?;
+    socket.connect((server.to_string(), 53)).ok()?;
+    let mut source = socket.local_addr().ok()?;
+    source.set_port(0);
+    Some(source)
 }
