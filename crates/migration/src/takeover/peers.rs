@@ -189,18 +189,41 @@ impl Peers {
         // Only the first HTTP server on the way responds to these bytes. A proxy that also forwards
         // TCP passes them on, as it would the server's protocol.
         const NOT_HTTP: &[u8] = b"\0\0\0\x7f kvctl looks for an HTTP proxy\r\n\r\n";
-        let ask = async |address| {
-            let mut socket = self.connect(address, peer.has_tls()).await.ok()?;
-            socket.write_all(NOT_HTTP).await.and(socket.flush().await).ok()?;
-            let (mut input, mut response) = (socket.take(4096), Vec::new());
-            // What has arrived before an error is enough.
-            let _ = timeout(PROBE_TIMEOUT, input.read_to_end(&mut response)).await;
+        let ask = async |address: String| {
+            let response = self.exchange(peer, &address, NOT_HTTP).await?;
             // The responses of Go's HTTP server, and of a waiting member of an earlier release.
             let members = [&b"\r\n\r\n400 Bad Request"[..], b"\r\n\r\n"];
-            Some(response.starts_with(b"HTTP/") && !members.iter().any(|it| response.ends_with(it)))
+            let is_other_server =
+                response.starts_with(b"HTTP/") && !members.iter().any(|it| response.ends_with(it));
+            Some(is_other_server || self.drops_hop_by_hop_headers(peer, &address).await)
         };
         let results = join_all(peer.addresses().map(ask)).await;
         results.contains(&Some(true)) && !results.contains(&Some(false))
+    }
+
+    /// Finds a proxy that is written in Go, like etcd. etcd rejects this request for its cluster ID,
+    /// unless a proxy removes that header because `Connection` names it.
+    async fn drops_hop_by_hop_headers(&self, peer: &Peer, address: &str) -> bool {
+        let is_rejected = async |connection| {
+            let request = format!(
+                "GET /members/hashkv HTTP/1.1\r\nHost: {address}\r\nX-Etcd-Cluster-ID: 0\r\n\
+                 Connection: {connection}\r\n\r\n"
+            );
+            let response = self.exchange(peer, address, request.as_bytes()).await?;
+            Some(response.strip_prefix(b"HTTP/1.1 ")?.starts_with(b"412"))
+        };
+        is_rejected("close").await == Some(true)
+            && is_rejected("close, X-Etcd-Cluster-ID").await == Some(false)
+    }
+
+    /// Sends bytes on a new connection, and returns the start of the response.
+    async fn exchange(&self, peer: &Peer, address: &str, request: &[u8]) -> Option<Vec<u8>> {
+        let mut socket = self.connect(address.to_owned(), peer.has_tls()).await.ok()?;
+        socket.write_all(request).await.and(socket.flush().await).ok()?;
+        let (mut input, mut response) = (socket.take(4096), Vec::new());
+        // What has arrived before an error is enough.
+        let _ = timeout(PROBE_TIMEOUT, input.read_to_end(&mut response)).await;
+        Some(response)
     }
 
     /// Returns `None` if the member does not respond.
