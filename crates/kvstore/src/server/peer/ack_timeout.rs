@@ -3,12 +3,13 @@
 //! A short timeout replaces a connection soon after a partition, or after a NAT has forgotten it.
 //! But a congested link or a proxy with full buffers can stall a working connection for longer, and
 //! a new one would have to send everything again. The timeout is therefore long while a connection
-//! carries much data, and messages of the peer arrive.
+//! carries much data, and messages of the peer arrive. The same check enlarges full send buffers.
 
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
 
+use super::send_buffer;
 use crate::server::platform::set_unacknowledged_max;
 use crate::server::settings::Settings;
 use crate::server::state::SharedServer;
@@ -42,6 +43,10 @@ pub(crate) async fn run(server: SharedServer) {
             for open in sockets.iter().flat_map(|open| open.as_ref()) {
                 if open.new_bytes.take() + open.socket.queued_bytes() as u64 >= BULK_BYTES {
                     open.last_bulk.set(Some(Instant::now()));
+                }
+                if open.socket.queued_bytes() > 0 {
+                    // The connection also works with the smaller buffer.
+                    let _ = send_buffer::enlarge(open.socket.stream());
                 }
                 let is_busy = open.last_bulk.get().is_some_and(|at| at.elapsed() < long);
                 let timeout = if is_heard && is_busy { long } else { short };

@@ -5,7 +5,8 @@
 //!   one.
 //! - `inbound.rs` reads what other servers send, and hands on what counts. Whether a message counts
 //!   is decided in [`peer_identity`](crate::peer_identity).
-//! - `ack_timeout.rs` keeps the kernel from ending a connection that is only congested.
+//! - `ack_timeout.rs` keeps the kernel from ending a connection that is only congested, and
+//!   `send_buffer.rs` lets it fill a long link.
 //! - `authorize.rs` decides which server the certificate of a peer may speak for.
 //! - `verify.rs` dials a server that has connected, before its messages count.
 //! - `one_way.rs` sends on the connection that a server has made, if that server cannot be dialed.
@@ -50,6 +51,7 @@ pub(super) mod repair;
 mod report_cache;
 mod rollback;
 mod rollback_state;
+mod send_buffer;
 mod snapshot_channel;
 pub(super) mod snapshots;
 #[cfg(test)]
