@@ -68,6 +68,9 @@ impl World {
                 .is_none_or(|initial_cluster| *initial_cluster == cluster_info.initial_cluster)
         {
             self.servers[to].known_peers.learn_address(from, &cluster_info.members);
+            if let Some((host, _, known_peers)) = self.servers[to].local_and_peers() {
+                known_peers.learn_members(&host, from, cluster_info);
+            }
             self.follow_new_addresses(to);
         }
         if let Some(entrance) = &mut self.servers[to].entrance {

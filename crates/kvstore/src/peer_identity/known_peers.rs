@@ -5,8 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::time::Duration;
 
-use raft::bootstrap::ServerAddr;
-use raft::node::{COUNTER_MAX, Configuration, Member, Node, NodeId, Start, Term};
+use raft::bootstrap::{ClusterInfo, ServerAddr};
+use raft::node::{COUNTER_MAX, Configuration, Index, Member, Node, NodeId, Start, Term};
 use raft::storage::{BootId, DirEpoch, EpochCheck, PeerEpochs};
 
 use super::{LocalServer, PeerSession};
@@ -51,6 +51,8 @@ pub struct KnownPeers {
     own_hold: Option<FeatureLevel>,
     /// Where peers listen that the log does not list, or lists at an outdated address.
     learned_addresses: BTreeMap<Member, String>,
+    /// The newest committed member list that a peer has reported, and its index.
+    reported_members: Option<(Index, Configuration)>,
     /// An address was learned since [`take_new_addresses`](Self::take_new_addresses) was called.
     has_new_addresses: bool,
 }
@@ -266,7 +268,8 @@ impl KnownPeers {
         let me = local.me;
         let members = local.members().into_iter().flat_map(Configuration::addresses);
         let learned = self.learned_addresses.iter().map(|(member, at)| (*member, at.as_str()));
-        let known = members.chain(learned).filter(|(member, _)| *member != me);
+        let known = members.chain(learned).chain(self.added_members(local));
+        let known = known.filter(|(member, _)| *member != me);
         let mut peers: BTreeSet<ServerAddr> = known
             .map(|(member, address)| ServerAddr { id: member.id, address: address.to_owned() })
             .collect();
@@ -328,6 +331,32 @@ impl KnownPeers {
         if let Some(address) = members.address_of_member(from) {
             self.add_address(from, address);
         }
+    }
+
+    /// Keeps the committed member list of a peer that the log lists, if it is the newest so far.
+    pub fn learn_members(&mut self, local: &LocalServer<'_>, from: Member, cluster: &ClusterInfo) {
+        let newest = self.reported_members.as_ref().map(|(index, _)| *index);
+        if let Some(index) = cluster.config_index.filter(|index| Some(*index) > newest)
+            && local.contains(from)
+        {
+            self.reported_members = Some((index, cluster.members.clone()));
+            self.has_new_addresses = true;
+        }
+    }
+
+    /// The members that were added while this server was away. One of them may lead, and may be
+    /// unable to dial this server.
+    fn added_members<'a>(
+        &'a self,
+        local: &'a LocalServer<'_>,
+    ) -> impl Iterator<Item = (Member, &'a str)> {
+        let is_newer = |(index, members): &&(Index, Configuration)| {
+            local.knows_members()
+                && local.node.is_some_and(|node| *index > node.configuration_index())
+                && members.contains(local.me)
+        };
+        let reported = self.reported_members.iter().filter(is_newer);
+        reported.flat_map(|(_, members)| members.addresses()).filter(|it| !local.contains(it.0))
     }
 
     /// A peer speaks that may have to be answered: keeps the address at which it was reached, if

@@ -1,5 +1,7 @@
 //! Starts that no dial reaches.
 
+use raft::bootstrap::{ClusterInfo, InitialCluster};
+use raft::node::Index;
 use raft::node::Start;
 
 use super::*;
@@ -41,4 +43,25 @@ fn a_moved_server_and_the_copy_of_a_sole_voter_are_not_heard() {
     assert!(!s1.admit(&local, &session(s2)));
     s1.dial(&local, &duplex(s2, 1));
     assert!(!s1.admit(&local, &duplex(s2, 2)));
+}
+
+#[test]
+fn a_server_that_was_away_dials_the_members_that_a_listed_peer_reports() {
+    let [s1, s2, s3] = [1, 2, 3].map(|number| member(number, 1));
+    let node = node(&[s1, s2]);
+    let (local, mut known_peers) = (local(Some(&node)), KnownPeers::default());
+    let mut dials_s3 = |from, index: Option<u64>| {
+        let configuration = members(&[s1, s2]);
+        let cluster = ClusterInfo {
+            initial_cluster: InitialCluster { name: "demo".into(), configuration },
+            members: members(&[s1, s2, s3]),
+            config_index: index.map(Index),
+        };
+        known_peers.learn_members(&local, from, &cluster);
+        known_peers.peers(&local).contains(&addr(s3))
+    };
+    assert!(!dials_s3(member(9, 1), Some(9)), "the log does not list the sender");
+    assert!(!dials_s3(s2, None), "the list is not committed");
+    assert!(!dials_s3(s2, Some(0)), "the log is as new");
+    assert!(dials_s3(s2, Some(5)));
 }

@@ -495,6 +495,7 @@ impl Server {
         }
         self.authorizer.record_reported_members(from, cluster);
         self.peers.known.learn_address(from.session.member, &cluster.members);
+        self.peers.known.learn_members(&self.local.identity(), from.session.member, cluster);
         self.peers.dial_new_addresses();
     }
 }
