@@ -193,3 +193,41 @@ fn one_of_two_servers_is_rolled_back_and_no_write_is_lost() {
     wait_for_warning(&cluster, "s2", "was rolled back");
     assert_eq!(get(&cluster), "new\n");
 }
+
+#[test]
+fn an_intact_server_keeps_the_writes_that_copies_of_running_servers_lack() {
+    let mut cluster = cluster(3);
+    cluster.transfer_leadership("s3");
+    cluster.wait_until_level(LIMIT);
+    for id in ["s1", "s2"] {
+        cluster.server(id).pause();
+        copy(&cluster, id);
+        cluster.server(id).resume();
+    }
+    set(&cluster, "new");
+    cluster.server_mut("s1").kill();
+    cluster.server_mut("s2").kill();
+    cluster.server_mut("s3").stop();
+    for id in ["s1", "s2"] {
+        put_back(&cluster, id);
+        cluster.start(id);
+    }
+    assert_eq!(get(&cluster), "old\n");
+
+    let address = cluster.server("s3").address();
+    for _ in 0..2 {
+        cluster.start("s3");
+        eventually("the report", LIMIT, || {
+            let status = cluster.kvctl_at(address, &["status"]);
+            status.stderr.contains("lacks writes that this server has committed").then_some(())
+        });
+        assert_eq!(get(&cluster), "old\n");
+        cluster.server_mut("s3").stop();
+    }
+    cluster.kill_all();
+    let data = cluster.server("s3").data();
+    let recover = ["recover", "--data", data.to_str().unwrap(), "--cluster", "test", "--yes"];
+    cluster.kvctl(&recover).expect_code(0);
+    cluster.start("s3");
+    assert_eq!(cluster.kvctl_at(address, &["get", "key", "--timeout", "60s"]).stdout, "new\n");
+}

@@ -120,7 +120,8 @@ pub enum HandshakeError {
     },
     /// The other one's directory is an older copy of what it was.
     #[error(
-        "{} was rolled back: {}; it must rejoin the cluster as a new member",
+        "{} was rolled back: {}; it counts in no quorum until it has rejoined. If most voters are \
+         rolled back, starting all voters discards the writes after the newest copy",
         member.id,
         rollback_evidence(*epoch, *seen)
     )]

@@ -157,6 +157,8 @@ pub struct Node {
     starts: BTreeMap<Member, Start>,
     /// How much longer a start that does not count is expected to be recorded.
     record_ticks_left: u32,
+    /// A leader that lacked a committed entry. All messages are ignored from then on.
+    forked_leader: Option<NodeId>,
     durability: Durability,
     disk: DiskLatency,
     repair: Repair,
@@ -225,6 +227,9 @@ impl Node {
 
     /// A message came. Anything may come: what no correct server sends is ignored.
     pub fn step(&mut self, envelope: Envelope) {
+        if self.forked_leader.is_some() {
+            return;
+        }
         if let Err(reason) = self.validate(&envelope) {
             self.events.push(Event::Ignored { from: envelope.from, reason });
             return;

@@ -151,6 +151,7 @@ impl Node {
             membership: Membership::new((base.index, configuration), configurations),
             replacements: None,
             first_commands: Vec::new(),
+            forked_leader: None,
             starts: BTreeMap::new(),
             record_ticks_left: 0,
             durability: Durability::restore(last.index, hard_state),

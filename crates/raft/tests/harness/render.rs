@@ -261,6 +261,7 @@ fn why_it_waits(blocker: CampaignBlocker) -> String {
         CampaignBlocker::NoState => "it has no state".into(),
         CampaignBlocker::Damaged(entries) => format!("{entries} damaged"),
         CampaignBlocker::SlowDisk => "its disk is slow".into(),
+        CampaignBlocker::Forked { leader } => format!("{leader} lacks committed entries"),
     }
 }
 

@@ -309,9 +309,9 @@ fn entries_that_conflict_with_committed_ones_are_ignored() {
     assert_eq!(replica.status().commit, Index(2));
     replica.step(append(member(3), 3, (1, 1), vec![empty_entry(2, 3)]));
     run(&mut replica);
-    assert_eq!(replica.status().last, Index(2));
-    let entries = replica.log_entries(Index(2), 1, 1000).expect("it can be read");
-    assert_eq!(entries.first().map(|entry| entry.term), Some(Term(2)));
+    assert_eq!(replica.node().last(), Position { index: Index(2), term: Term(2) });
+    replica.step(append(member(3), 3, (1, 1), Vec::new()));
+    assert_eq!(replica.status().leader, None, "it must confirm no read through that leader");
 }
 
 /// A disk that was full once stayed full in the eyes of a leader that had nothing to write.

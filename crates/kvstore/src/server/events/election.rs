@@ -192,8 +192,19 @@ impl fmt::Display for Blocker {
                 write!(f, "its log has damaged entries ({entries})")
             }
             CampaignBlocker::SlowDisk => write!(f, "its disk is slow"),
+            CampaignBlocker::Forked { leader } => f.write_str(&fork_warning(leader)),
         }
     }
+}
+
+/// What the operator must know if a leader lacks entries that are committed on this server.
+pub(in crate::server) fn fork_warning(leader: NodeId) -> String {
+    format!(
+        "the leader {leader} lacks writes that this server has committed, so the data directories \
+         of most other voters were rolled back. This server may have the only copy of those \
+         writes, and no longer takes part in the cluster. Copy its data directory before you \
+         restart it, and see `kvctl help recovery`"
+    )
 }
 
 struct StepDownReason(StepDown);

@@ -32,6 +32,7 @@ use ::raft::node::{Event as NodeEvent, NodeId};
 use ::raft::replica::SnapshotEvent;
 
 pub use self::description::EVENT_NAMES;
+pub(super) use self::election::fork_warning;
 pub use self::logger::Logger;
 pub use crate::event::feed::LogSubscription;
 pub use crate::event::field::Field;

@@ -11,6 +11,7 @@ use crate::config::{Compaction, HistoryConfig, Outdated};
 use crate::leader::maintenance::size_after_compaction;
 use crate::server::bootstrap::blocked_reason;
 use crate::server::events::event_log::EventLog;
+use crate::server::events::fork_warning;
 use crate::server::local::{LocalMember, Phase};
 use crate::server::long_revision_warning;
 use crate::server::peer::Peers;
@@ -84,6 +85,9 @@ impl Server {
         if status.campaign_blocker == Some(CampaignBlocker::SlowDisk) {
             let text = "the disk is slow; the server will not lead until the disk is fast again";
             texts.push(text.to_owned());
+        }
+        if let Some(CampaignBlocker::Forked { leader }) = status.campaign_blocker {
+            texts.push(fork_warning(leader));
         }
         texts.extend(disk_problem(local));
         texts.extend(quota_problem(local, self.maintenance.quota()));

@@ -141,6 +141,9 @@ impl Node {
 
     /// Why this server does not campaign without a leader, if there is a reason.
     pub(in crate::node) fn campaign_blocker(&self) -> Option<CampaignBlocker> {
+        if let Some(leader) = self.forked_leader {
+            return Some(CampaignBlocker::Forked { leader });
+        }
         if !self.may_campaign() {
             return Some(self.missing_qualification());
         }
@@ -181,7 +184,7 @@ impl Node {
     }
 
     /// The election timeout is over, but this server may not campaign.
-    fn wait_for_leader(&mut self, blocker: CampaignBlocker) {
+    pub(in crate::node) fn wait_for_leader(&mut self, blocker: CampaignBlocker) {
         if blocker == CampaignBlocker::SlowDisk {
             self.probe_disk();
         }

@@ -42,6 +42,11 @@ pub enum CampaignBlocker {
     Damaged(u64),
     /// Its disk keeps a write waiting for an election timeout or longer.
     SlowDisk,
+    /// A leader lacks entries that are committed here, so this server has left the cluster.
+    Forked {
+        /// That leader.
+        leader: NodeId,
+    },
 }
 
 /// Why a leader stopped.

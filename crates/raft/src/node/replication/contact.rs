@@ -11,7 +11,8 @@ use crate::node::types::Member;
 impl Node {
     /// A part of a message from this member has arrived.
     pub fn on_receiving(&mut self, from: Member) {
-        let is_from_leader = self.last_leader == Some((from, self.hard_state.term));
+        let is_from_leader =
+            self.last_leader == Some((from, self.hard_state.term)) && self.forked_leader.is_none();
         match &mut self.role {
             Role::Leader(leader) => {
                 leader.progress.get_mut(&from).into_iter().for_each(|it| it.mark_active());

@@ -40,6 +40,9 @@ impl Node {
             // The log is about to be replaced: nothing is appended or acknowledged.
             return;
         }
+        if self.contradicts_commit(&received) {
+            return self.refuse_fork(from);
+        }
         let AppendRequest { previous, entries, commit, heartbeat_seq } = received;
         if previous.index < self.log.start().index {
             // What precedes our log is committed, and so is all up to our commit index: the
@@ -151,13 +154,6 @@ impl Node {
         if let Some(first) = entries.first().map(|entry| entry.index)
             && first <= self.log.last().index
         {
-            if first <= self.commit {
-                // A leader holds every committed entry, so this is none. To follow it would lose
-                // what was acknowledged; to panic would let any sender stop this server.
-                let reason = "its entries conflict with committed ones";
-                self.events.push(Event::Ignored { from, reason });
-                return false;
-            }
             self.truncate_after(first.previous());
         }
         self.free_bytes = self.free_bytes.saturating_sub(entries.bytes());

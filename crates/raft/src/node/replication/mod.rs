@@ -4,6 +4,7 @@
 //! - `leader`: what a leader sends; `progress` is what it knows of each follower.
 //! - `follower`: what a follower does with an append; `postponed` has those that wait for its disk.
 //! - `contact`: why a message that arrives slowly causes no election.
+//! - `fork`: what a follower does if its leader lacks a committed entry.
 //! - `commit`: which entries are committed.
 //! - `orphaned_proposals`: what became of proposals whose leader leads no more.
 //! - `log`, `entries`: the node's view of the log, and entries that are shared, not copied.
@@ -12,6 +13,7 @@ mod commit;
 mod contact;
 mod entries;
 mod follower;
+mod fork;
 mod leader;
 mod log;
 mod orphaned_proposals;

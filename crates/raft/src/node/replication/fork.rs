@@ -1,0 +1,41 @@
+//! A leader that lacks a committed entry. Raft rules that out, but only if disks keep what they
+//! have stored. If most of them are replaced with older copies, those servers can elect a leader
+//! before any peer reports the rollback.
+//!
+//! The server that notices may have the only copy of acknowledged writes. It keeps its log, and
+//! ignores all messages until it is restarted. Without a leader, it confirms no read.
+
+use std::iter::once;
+
+use super::AppendRequest;
+use crate::node::Node;
+use crate::node::events::CampaignBlocker;
+use crate::node::types::{Entry, Member, Position};
+
+impl Node {
+    /// Whether an append of the current leader contradicts an entry that is committed here.
+    pub(super) fn contradicts_commit(&self, append: &AppendRequest) -> bool {
+        // After a restart, the floor is the only record of a recent commit.
+        let floor = self.log.floor;
+        let committed = match floor.index > self.commit && self.log.holds(floor) {
+            true => floor.index,
+            false => self.commit,
+        };
+        let positions = once(append.previous).chain(append.entries.iter().map(Entry::position));
+        let is_committed = |position: &Position| position.index <= committed;
+        positions.take_while(is_committed).any(|position| self.differs_at(position))
+    }
+
+    /// Of a compacted entry, only an upper bound of its term is known.
+    fn differs_at(&self, Position { index, term }: Position) -> bool {
+        match self.log.term(index) {
+            Some(own) => own != term,
+            None => term > self.log.start().term,
+        }
+    }
+
+    pub(super) fn refuse_fork(&mut self, leader: Member) {
+        self.forked_leader = Some(leader.id);
+        self.wait_for_leader(CampaignBlocker::Forked { leader: leader.id });
+    }
+}
