@@ -37,7 +37,7 @@ use std::fmt;
 use model::Mismatch;
 
 /// The names of all invariants.
-pub const INVARIANTS: [&str; 108] = [
+pub const INVARIANTS: [&str; 111] = [
     "a checkpoint keeps the TTL",
     "a command has the model's verdict",
     "a contender gets its lock",
@@ -55,6 +55,7 @@ pub const INVARIANTS: [&str; 108] = [
     "a leader counts what it was told",
     "a leader has a quorum's votes",
     "a damaged value is not served",
+    "a rolled-back majority waits for all voters",
     "a rolled-back minority costs no quorum",
     "deletes free a full disk",
     "a leader votes",
@@ -123,6 +124,7 @@ pub const INVARIANTS: [&str; 108] = [
     NO_PANIC,
     "no permitted request is denied",
     "no request is allowed without permission",
+    "no revision or term is used again",
     "no start is counted twice",
     "one cluster",
     "one vote per term",
@@ -135,6 +137,7 @@ pub const INVARIANTS: [&str; 108] = [
     "state machine safety",
     "the last configuration counts",
     "the level rises",
+    "the newest copy survives a rollback",
     "the past does not change",
     "the store follows the model",
     "the wire",

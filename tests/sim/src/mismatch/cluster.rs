@@ -27,11 +27,11 @@ use wal::sim_disk::SimDisk;
 
 use crate::host::service_options;
 
-pub(super) const TICK: Duration = Duration::from_millis(10);
+pub(crate) const TICK: Duration = Duration::from_millis(10);
 const COMPARE_EVERY: Duration = Duration::from_secs(4);
 const SEGMENT_BYTES: u64 = 64 << 10;
 
-pub(super) enum Packet {
+pub(crate) enum Packet {
     Raft(Input),
     Forward(ForwardMessage),
     Digest(DigestMessage),
@@ -39,7 +39,7 @@ pub(super) enum Packet {
 
 /// The packets that a server has sent, with their receivers.
 #[derive(Default)]
-pub(super) struct Outbox(pub(super) Vec<(Member, Packet)>);
+pub(crate) struct Outbox(pub(crate) Vec<(Member, Packet)>);
 
 impl Transport for Outbox {
     fn send(&mut self, envelope: Envelope) {
@@ -86,12 +86,12 @@ pub(super) struct ProcessHost {
     peers: KnownPeers,
 }
 
-pub(super) fn log_options() -> LogOptions {
+pub(crate) fn log_options() -> LogOptions {
     let options = LogOptions::with_segment_bytes(SEGMENT_BYTES);
     LogOptions { preallocation: Preallocation::Inline, ..options }
 }
 
-pub(super) fn open(disk: &SimDisk, id: NodeId) -> DataDir {
+pub(crate) fn open(disk: &SimDisk, id: NodeId) -> DataDir {
     DataDir::open(disk.disk(), id, "sim", || Incarnation(1)).expect("the directory is intact")
 }
 

@@ -4,7 +4,7 @@
 //! seed decides who leads, whether the third voter is down or needs a snapshot, whether servers are
 //! added during the dispute, and how it ends. Servers lose power and digests are lost throughout.
 
-mod cluster;
+pub(crate) mod cluster;
 
 use std::collections::BTreeSet;
 use std::time::Duration;
