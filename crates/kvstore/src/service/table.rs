@@ -320,17 +320,30 @@ pub(super) fn key_of(number: u64) -> Key {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::service::Caller;
+    use crate::service::{Admin, Caller, NumberedChange};
     use crate::wire::lease::LeaseSubject;
+
+    fn request(operation: Operation) -> Request {
+        let (caller, routing, deadline) = (Caller::Anonymous, Routing::Forward, Duration::MAX);
+        Request { caller, connection: 0, deadline, routing, operation }
+    }
+
+    #[test]
+    fn a_membership_change_that_may_be_applied_is_not_retried() {
+        let mut table = RequestTable::new(1);
+        let change = Operation::Admin(Box::new(Admin::ChangeByNumber(NumberedChange::Remove(7))));
+        let key = table.insert(Origin::Local(()), request(change), Duration::ZERO);
+        assert!(table[key].may_be_retried());
+        table.set_stage(key, Stage::Replicating { reserved: 0 });
+        assert!(!table[key].may_be_retried());
+    }
 
     #[test]
     fn two_starts_of_a_server_number_their_requests_differently() {
         let first_serial = |nonce| {
             let mut table = RequestTable::new(nonce);
             let operation = Operation::Lease(Box::new(LeaseSubject::List(None)));
-            let (caller, routing, deadline) = (Caller::Anonymous, Routing::Forward, Duration::MAX);
-            let request = Request { caller, connection: 0, deadline, routing, operation };
-            let key = table.insert(Origin::Local(()), request, Duration::ZERO);
+            let key = table.insert(Origin::Local(()), request(operation), Duration::ZERO);
             table[key].serial()
         };
         assert!(first_serial(u64::MAX).abs_diff(first_serial(1 << 40)) > 1 << 32);
