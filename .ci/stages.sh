@@ -178,6 +178,12 @@ stage_interop_quick() {
         backup-clouds
 }
 
+# Compares kvctl with etcd on one generated network.
+stage_network() {
+    build_programs
+    KVCTL_BIN=$DEBUG/kvctl-under-test tests/interop/run --quick networks
+}
+
 # Injects each fault once under the traffic of etcd's robustness tests.
 stage_robustness() {
     [ "$(id -u)" = 0 ] || skip "needs root"
