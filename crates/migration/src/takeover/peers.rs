@@ -201,8 +201,8 @@ impl Peers {
         results.contains(&Some(true)) && !results.contains(&Some(false))
     }
 
-    /// Finds a proxy that is written in Go, like etcd. etcd rejects this request for its cluster ID,
-    /// unless a proxy removes that header because `Connection` names it.
+    /// Finds a proxy that is written in Go, like etcd. etcd rejects this request for its cluster
+    /// ID, unless a proxy removes that header because `Connection` names it.
     async fn drops_hop_by_hop_headers(&self, peer: &Peer, address: &str) -> bool {
         let is_rejected = async |connection| {
             let request = format!(
