@@ -141,7 +141,7 @@ groups:
           summary: A prefix of {{ $labels.job }} uses {{ $value }}% of its quota.
           runbook: docs/operating/CLIENTS.md#prefix-quotas
 
-      # A server keeps about 300 descriptors in reserve, and rejects clients rather than use them.
+      # A server keeps about 650 descriptors in reserve, and rejects clients rather than use them.
       - alert: KvctlConnectionsNearLimit
         expr: kvctl_client_connections{job=~"kvctl.*"} > 0.8 * kvctl_client_connections_max
         for: 5m

@@ -61,6 +61,7 @@ fn main() -> ExitCode {
         certificates::common_key_formats_chains_and_bundles_work,
         certificates::peers_and_the_http_address_can_have_their_own_ca,
         certificates::the_configuration_check_warns_about_a_peer_ca_that_peers_would_reject,
+        setup::a_full_server_completes_handshakes_except_for_grpc,
         setup::the_tables_for_existing_authorities_are_valid,
     ];
     let all = [in_namespaces, with_openssl, others].into_iter().flatten().collect();

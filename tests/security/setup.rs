@@ -8,6 +8,7 @@ use kvstore::config::Config;
 
 use crate::manual;
 use crate::network::Network;
+use crate::probe::{Listener, Probe, Tls};
 use crate::site::{ADMIN, Site};
 
 pub(crate) fn every_command_of_the_manual_works_across_network_namespaces() {
@@ -79,6 +80,24 @@ pub(crate) fn off_loopback_a_server_needs_tls_or_the_insecure_option() {
     site.ok("kvctl user add root:secret; kvctl user grant-role root root; kvctl auth enable");
     site.sh("kvctl get a").expect_code(14);
     assert!(!site.status("--user root:secret").contains(open));
+}
+
+pub(crate) fn a_full_server_completes_handshakes_except_for_grpc() {
+    let mut site = Site::new(Network::loopback());
+    let server = "{ id = 's1', addr = '10.0.0.1:10000', http = '10.0.0.1:2379' }";
+    site.configure(&format!("cluster = 'c'\nserver = [{server}]\n[limits]\nconnections = 1\n"));
+    site.ok("kvctl cert init >> kv.toml; tar -c certs kv.toml | ssh 10.0.0.1 tar -x");
+    site.start(1);
+    let tls = Tls::of(&site, "root");
+    let open = |listener| Probe::open(&site, 1, listener, Some(&tls));
+    let mut client = open(Listener::Client);
+    client.greet(None).unwrap();
+
+    site.ok("kvctl health --wait 60s");
+    open(Listener::Http1).greet(None).unwrap();
+    let refusal = open(Listener::Http1).http("GET /v1/status", None, "").unwrap_err();
+    assert!(refusal.contains("too many connections"), "{refusal}");
+    assert!(open(Listener::Grpc).greet(None).is_err());
 }
 
 pub(crate) fn the_tables_for_existing_authorities_are_valid() {

@@ -121,11 +121,12 @@ impl HttpFrontEnd for FrontEnd {
         let routes = Rc::new(etcd::routes());
         self.shared.counts.register(routes.counts());
         let (takeover, stream_tasks) = (self.takeover.clone(), Rc::default());
-        let router = Router { worker, routes, browser, takeover, needs_auth: false };
+        let router = Router { worker, routes, browser, takeover, needs_auth: false, refusal: None };
         Box::new(move |connection| {
             let handle = router.worker.handle.for_client(connection.address);
             let worker = Rc::new(Worker { handle, ..Worker::clone(&router.worker) });
-            let router = Router { worker, needs_auth: connection.needs_auth, ..router.clone() };
+            let (needs_auth, refusal) = (connection.needs_auth, connection.slot.refusal().cloned());
+            let router = Router { worker, needs_auth, refusal, ..router.clone() };
             spawn_local(transport::serve(router, Rc::clone(&stream_tasks), connection));
         })
     }

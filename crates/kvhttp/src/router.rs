@@ -1,6 +1,7 @@
 //! Passes a request that is not gRPC to the code that serves its path.
 
 use std::rc::Rc;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use http::header::{ALLOW, AUTHORIZATION, CONTENT_TYPE, LOCATION};
@@ -30,6 +31,8 @@ pub(crate) struct Router {
     pub(crate) takeover: Bytes,
     /// Whether the client may reach data only while auth is enabled.
     pub(crate) needs_auth: bool,
+    /// Set if the client is beyond the limit on connections, and gets only health checks.
+    pub(crate) refusal: Option<Arc<str>>,
 }
 
 impl Router {
@@ -67,8 +70,9 @@ impl Router {
                           port to `required_hosts` in [http] or to --host-whitelist\n";
             return text(StatusCode::MISDIRECTED_REQUEST, reason);
         }
-        if self.awaits_auth() && PublicPath::parse(head.uri.path()).is_none() {
-            return text(StatusCode::SERVICE_UNAVAILABLE, format!("{LOCAL_CLIENTS_ONLY}\n"));
+        let refusal = self.refusal.as_deref().or(self.awaits_auth().then_some(LOCAL_CLIENTS_ONLY));
+        if let Some(refusal) = refusal.filter(|_| PublicPath::parse(head.uri.path()).is_none()) {
+            return text(StatusCode::SERVICE_UNAVAILABLE, format!("{refusal}\n"));
         }
         // REST and gRPC use the browser's client certificate, so they are closed to other origins.
         let origin = browser::cors_origin(settings, &head)

@@ -177,7 +177,5 @@ const CACHE_BYTES: u64 = 64 << 20;
 
 /// The same for this process. A small container needs most of its memory for pending values.
 fn default_cache_bytes() -> u64 {
-    static LIMIT: std::sync::LazyLock<Option<u64>> =
-        std::sync::LazyLock::new(memory_limit::limit_bytes);
-    LIMIT.map_or(CACHE_BYTES, |limit| CACHE_BYTES.min(limit / 16))
+    memory_limit::limit_bytes().map_or(CACHE_BYTES, |limit| CACHE_BYTES.min(limit / 16))
 }

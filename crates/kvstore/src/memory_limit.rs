@@ -2,11 +2,14 @@
 
 use std::fs;
 use std::path::Path;
+use std::sync::LazyLock;
 
 /// The memory of the machine, or the limit of this process's control group if that is lower.
 #[must_use]
 pub fn limit_bytes() -> Option<u64> {
-    find_limit(&|path| fs::read_to_string(path).ok())
+    static LIMIT: LazyLock<Option<u64>> =
+        LazyLock::new(|| find_limit(&|path| fs::read_to_string(path).ok()));
+    *LIMIT
 }
 
 fn find_limit(read: &dyn Fn(&Path) -> Option<String>) -> Option<u64> {

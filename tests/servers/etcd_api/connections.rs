@@ -9,6 +9,7 @@ use verify::cluster::eventually;
 use crate::http_cluster::{Exchange, Gateway, LIMIT, base64, started};
 
 const CONNECTIONS: usize = 8;
+const LIMIT_KIND: &str = "connection-limit";
 
 fn watch(gateway: Gateway) -> Exchange {
     let create = json!({ "create_request": { "key": base64("a") } });
@@ -42,21 +43,40 @@ fn idle_connections_make_room_for_clients_of_both_protocols() {
 }
 
 #[test]
-fn a_client_is_refused_while_every_connection_is_busy() {
-    let cluster = started(1, &format!("[limits]\nconnections = {CONNECTIONS}"));
-    let gateway = Gateway::of(cluster.server("s1"));
-    let mut watches: Vec<Exchange> = (0..CONNECTIONS).map(|_| watch(gateway)).collect();
-    let mut refusal = String::new();
-    gateway.connect().read_to_string(&mut refusal).unwrap();
-    assert!(refusal.contains(" 503 ") && refusal.contains("[limits] connections"), "{refusal}");
+fn a_full_server_refuses_clients_but_serves_probes_and_administration() {
+    for io_threads in [0, 2] {
+        let extra = format!("io_threads = {io_threads}\n[limits]\nconnections = {CONNECTIONS}");
+        let cluster = started(1, &extra);
+        let (server, gateway) = (cluster.server("s1"), Gateway::of(cluster.server("s1")));
+        let mut watches: Vec<Exchange> = (0..CONNECTIONS).map(|_| watch(gateway)).collect();
+        // Silent connections do not keep the reserve.
+        let _silent: Vec<TcpStream> = (0..70).map(|_| gateway.connect()).collect();
+        for path in ["/livez", "/readyz", "/health", "/metrics"] {
+            assert_eq!(gateway.get(path).0, 200, "{path}");
+        }
+        for command in ["health", "status", "member list", "top --once"] {
+            cluster.sh(&format!("kvctl --timeout 60s {command}")).expect_code(0);
+        }
+        let logged = server.events().wait_for("the limit", LIMIT, |it| it["kind"] == LIMIT_KIND);
+        assert!(logged["text"].as_str().unwrap().contains("[limits] connections"), "{logged}");
 
-    watches.pop();
-    eventually("the slot of the closed watch to be free", LIMIT, || {
-        let (mut stream, mut response) = (gateway.connect(), String::new());
-        stream.write_all(b"GET /version HTTP/1.0\r\n\r\n").ok()?;
-        stream.read_to_string(&mut response).ok()?;
-        response.contains("etcdserver").then_some(())
-    });
+        let (status, refusal) = gateway.get("/v1/kv/a");
+        assert!(status == 503 && refusal.contains("[limits] connections"), "{status} {refusal}");
+        for command in ["get a", "set a 1"] {
+            eventually("the refusal", LIMIT, || {
+                let run = cluster.sh(&format!("kvctl --timeout 1s {command}"));
+                run.stderr.contains("too many connections").then_some(())
+            });
+        }
+        let mut grpc = gateway.connect();
+        grpc.write_all(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n").unwrap();
+        assert_eq!(grpc.read(&mut [0]).unwrap_or(0), 0, "the server has sent its settings");
+
+        watches.pop();
+        cluster.sh("kvctl --timeout 60s set a 2").expect_code(0);
+        let event = watches[0].next().unwrap();
+        assert_eq!(event["result"]["events"][0]["kv"]["value"], base64("2"));
+    }
 }
 
 /// Opens an HTTP/2 connection, and returns the payload of each PING until the server closes it.

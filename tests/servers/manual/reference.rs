@@ -97,7 +97,6 @@ fn the_documented_limits_are_the_limits() {
         ("Members", raft::node::Configuration::MEMBERS_MAX.into()),
         ("Cluster name length", handshake::CLUSTER_NAME_BYTES_MAX as u64),
         ("Server ID length", handshake::NODE_ID_BYTES_MAX as u64),
-        ("Client connections", config.limits.connections_max.into()),
         ("Sessions", limits.sessions.sessions_max),
         ("Session memory", limits.sessions.session_bytes_max),
         ("Writes per session", limits.sessions.session_window_max),

@@ -53,6 +53,7 @@ pub(super) async fn serve<T: AsyncRead + AsyncWrite + Unpin + 'static>(
     let protocol = async {
         let mut protocol = Builder::new()
             .max_buf_size(HEADER_BYTES_MAX as usize)
+            .keep_alive(connection.router.refusal.is_none())
             .writev(true)
             .serve_connection(TokioIo::new(socket.share()), service);
         // An error concerns only this client, and hyper has responded if that was possible.

@@ -64,6 +64,8 @@ async fn serve_stream(
         match &first {
             // The streams of HTTP/2 would draw on the memory that real clients need.
             b"PRI " if connection.channel == Channel::MetricsOnly => {}
+            // gRPC backs off and uses other members only if it gets no HTTP/2 connection.
+            b"PRI " if connection.router.refusal.is_some() => {}
             b"PRI " => Box::pin(http2::serve(connection, socket, |it| tasks.serve(it))).await,
             _ => Box::pin(http1::serve(connection, socket)).await,
         }

@@ -10,13 +10,10 @@ use super::options::RetryLimit;
 use super::server_pool::ServerChoice;
 use super::transport::Transport;
 use crate::store::auth::AuthError;
-use crate::wire::details::{DetailReport, Details};
+use crate::wire::details::{DetailReport, Details, PROBE_KEY};
 use crate::wire::frame::{self, FRAME_BYTES_MAX, Frame, Kind, Message};
 use crate::wire::request::Get;
 use crate::wire::{Consistency, Request, Response, Route};
-
-/// The key that is read to confirm a leader. It need not exist.
-const PROBE_KEY: &[u8] = b"\0health";
 
 impl Transport {
     /// The version, disk and settings of a server.

@@ -129,7 +129,8 @@ impl Settings<'_> {
         self.add("limits.key", Size(limits.command.key_bytes_max.into()));
         self.add("limits.value", Size(limits.command.value_bytes_max.into()));
         self.add("limits.request", Size(limits.command.command_bytes_max.into()));
-        self.add("limits.connections", limits.connections_max);
+        let connections = limits.connections_max.map_or("automatic".into(), |it| it.to_string());
+        self.add("limits.connections", connections);
         self.add_optional("limits.quota", history.quota_bytes.map(Size));
         self.add("limits.cache", Size(self.config.cache_bytes));
         let is_auto = history.compaction == Compaction::Auto;

@@ -41,7 +41,7 @@
 //! key = "1536KiB"
 //! value = "1536KiB"
 //! request = "2MiB"
-//! connections = 4096
+//! # connections = 10000
 //! ```
 //! Only `cluster` and the servers are required. An unknown key is an error with a suggestion, so
 //! that a misspelt setting is noticed when it is written and not when it is missed.
@@ -255,12 +255,12 @@ impl WalMode {
 
 /// What a server refuses at its door. A file can make these stricter than the defaults, which are
 /// the limits of the protocol.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Limits {
     /// The parts of a command, and the whole.
     pub command: CommandLimits,
-    /// How many connections a server accepts.
-    pub connections_max: u32,
+    /// How many client connections a server accepts; `None` follows its files and its memory.
+    pub connections_max: Option<u32>,
 }
 
 /// Why there is no configuration to go by.
@@ -487,11 +487,5 @@ impl Default for RaftConfig {
 impl Default for WalOptions {
     fn default() -> WalOptions {
         WalOptions { segment_bytes: 64 * units::MEBIBYTE, mode: WalMode::Auto, dir: None }
-    }
-}
-
-impl Default for Limits {
-    fn default() -> Limits {
-        Limits { command: CommandLimits::default(), connections_max: 4096 }
     }
 }

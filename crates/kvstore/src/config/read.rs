@@ -319,9 +319,8 @@ fn limits_config(limits: &Table<'_>) -> Result<Limits, ConfigError> {
             *limit = u32::try_from(bytes).unwrap_or(*limit);
         }
     }
-    if let Some(connections) = limits.number("connections", 1..=CONNECTIONS_MAX)? {
-        config.connections_max = u32::try_from(connections).unwrap_or(u32::MAX);
-    }
+    let connections = limits.number("connections", 1..=CONNECTIONS_MAX)?;
+    config.connections_max = connections.and_then(|it| it.try_into().ok());
     Ok(config)
 }
 

@@ -106,7 +106,7 @@ connections = 10_000
     assert_eq!((config.wal.segment_bytes, config.wal.mode), (1 << 20, WalMode::Thread));
     let command =
         CommandLimits { key_bytes_max: 1024, value_bytes_max: 65536, command_bytes_max: 100_000 };
-    assert_eq!(config.limits, Limits { command, connections_max: 10_000 });
+    assert_eq!(config.limits, Limits { command, connections_max: Some(10_000) });
 }
 
 #[test]

@@ -60,6 +60,7 @@ pub struct ConnectionSlot {
     activity: Arc<Activity>,
     /// Counts the accepted connections. It orders idle connections without reading a clock.
     clock: Arc<AtomicU64>,
+    refusal: Option<Arc<str>>,
     // Fields are dropped in order, so the permit is free when the listener learns of the close.
     _permit: Permit,
     _closed: oneshot::Sender<()>,
@@ -85,7 +86,28 @@ impl ConnectionSlot {
         let (sender, closed) = oneshot::channel();
         let monitor = SlotMonitor { activity: Arc::clone(&activity), closed };
         let clock = Arc::clone(clock);
-        (ConnectionSlot { activity, clock, _permit: permit, _closed: sender }, monitor)
+        (
+            ConnectionSlot { activity, clock, refusal: None, _permit: permit, _closed: sender },
+            monitor,
+        )
+    }
+
+    /// A slot that is never taken back.
+    pub(crate) fn permanent(permit: Permit) -> ConnectionSlot {
+        ConnectionSlot::new(permit, &Arc::default()).0
+    }
+
+    /// A slot beyond the limit on clients.
+    pub(crate) fn in_reserve(permit: Permit, refusal: Arc<str>) -> (ConnectionSlot, SlotMonitor) {
+        let (slot, monitor) = ConnectionSlot::new(permit, &Arc::default());
+        (ConnectionSlot { refusal: Some(refusal), ..slot }, monitor)
+    }
+
+    /// Set if the connection is beyond the limit on clients. It may then make only health checks
+    /// and administrative requests. Any other request gets this error, and ends the connection.
+    #[must_use]
+    pub fn refusal(&self) -> Option<&Arc<str>> {
+        self.refusal.as_ref()
     }
 
     /// Records that the connection has a request in flight.

@@ -11,6 +11,10 @@ use super::frame::{Kind, Message};
 use crate::store::FeatureLevel;
 use crate::store::codec::{self, DecodeError};
 
+/// The key that is read to confirm a leader. It need not exist.
+#[cfg(feature = "client")]
+pub(crate) const PROBE_KEY: &[u8] = b"\0health";
+
 /// The most items in a list of a report.
 const ITEMS_MAX: usize = 256;
 

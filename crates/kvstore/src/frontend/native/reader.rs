@@ -13,11 +13,13 @@ use tokio::time::{Instant, timeout_at};
 use super::connection::ClientConnection;
 use super::sender::Sender;
 use super::state::Native;
-use crate::frontend::limits::Permit;
-use crate::service::Caller;
+use crate::frontend::http::ConnectionSlot;
+use crate::service::{Caller, ErrorKind, ServiceError};
 use crate::store::FeatureLevel;
 use crate::transport::buffered_socket::{BufferedSocket, Reading};
-use crate::wire::frame::{self, FRAME_BYTES_MAX};
+use crate::wire::details::PROBE_KEY;
+use crate::wire::frame::{self, FRAME_BYTES_MAX, Frame, Kind, Message};
+use crate::wire::request::Get;
 
 /// How long one client's requests may occupy the thread before other tasks run.
 const SLICE_MAX: Duration = Duration::from_millis(2);
@@ -41,7 +43,7 @@ pub(crate) struct NewClient<Socket> {
     /// Whether it may be served only while auth is enabled.
     pub(crate) needs_auth: bool,
     pub(crate) address: SocketAddr,
-    pub(crate) permit: Permit,
+    pub(crate) slot: ConnectionSlot,
 }
 
 impl<Socket> NewClient<Socket> {
@@ -49,23 +51,15 @@ impl<Socket> NewClient<Socket> {
         self,
         convert: impl FnOnce(Socket) -> io::Result<Other>,
     ) -> io::Result<NewClient<Other>> {
-        let NewClient { socket, input, level, caller, needs_auth, address, permit } = self;
-        Ok(NewClient {
-            socket: convert(socket)?,
-            input,
-            level,
-            caller,
-            needs_auth,
-            address,
-            permit,
-        })
+        let NewClient { socket, input, level, caller, needs_auth, address, slot } = self;
+        Ok(NewClient { socket: convert(socket)?, input, level, caller, needs_auth, address, slot })
     }
 }
 
 impl Native {
     /// Serves a client until it disconnects or violates the protocol.
     pub(in crate::frontend) fn serve(self: &Rc<Self>, client: NewClient<BufferedSocket>) {
-        let NewClient { socket, input, level, caller, needs_auth, address, permit } = client;
+        let NewClient { socket, input, level, caller, needs_auth, address, slot } = client;
         let sender = Sender { handle: self.handle.for_client(Some(address)), caller };
         let native = Rc::clone(self);
         let client = ClientConnection::new(socket, level, sender, needs_auth);
@@ -73,19 +67,22 @@ impl Native {
         spawn_local(async move {
             tokio::select! {
                 // Whatever the error, the client is gone and cannot be told.
-                _ = native.read_requests(&client, input) => {}
+                _ = native.read_requests(&client, input, slot.refusal().map(|it| &**it)) => {}
+                () = slot.evicted(), if slot.refusal().is_some() => {}
                 () = native.handle.auth_ended(), if needs_auth => {}
             }
             client.socket.close();
             native.clients.remove(key);
-            drop(permit);
+            drop(slot);
         });
     }
 
+    /// `refusal` is set if the client is beyond the limit on connections.
     async fn read_requests(
         &self,
         client: &Rc<ClientConnection>,
         mut input: BytesMut,
+        refusal: Option<&str>,
     ) -> io::Result<()> {
         let (socket, mut next_expiry) = (&client.socket, Instant::now());
         while !socket.is_closed() && (input.is_empty() || client.is_admitted()) {
@@ -93,7 +90,7 @@ impl Native {
                 self.serve_deferred(client, &mut next_expiry).await?;
                 continue;
             }
-            let has_more = self.take_frames(client, &mut input);
+            let has_more = self.take_frames(client, &mut input, refusal);
             self.submit();
             if has_more? {
                 // Other tasks are waiting, and heartbeats may be among them.
@@ -129,7 +126,12 @@ impl Native {
 
     /// Takes the complete frames in `input`. Returns true if it stopped before the end of them,
     /// and can continue without waiting.
-    fn take_frames(&self, client: &Rc<ClientConnection>, input: &mut BytesMut) -> io::Result<bool> {
+    fn take_frames(
+        &self,
+        client: &Rc<ClientConnection>,
+        input: &mut BytesMut,
+        refusal: Option<&str>,
+    ) -> io::Result<bool> {
         if input.is_empty() {
             return Ok(false);
         }
@@ -138,6 +140,12 @@ impl Native {
         while client.reading() == Reading::Wanted {
             let frame = frame::decode(input, FRAME_BYTES_MAX).map_err(io::Error::other)?;
             let Some(frame) = frame else { return Ok(false) };
+            if let Some(refusal) = refusal.filter(|_| !is_administrative(&frame)) {
+                client.on_request();
+                let error = ServiceError::not_applied(ErrorKind::Overloaded, refusal);
+                self.clients.fail(client, frame.request_id, &error);
+                return Err(io::ErrorKind::ConnectionRefused.into());
+            }
             self.on_frame(client, &frame, now);
             if unread_at_clock - input.len() >= BYTES_PER_CLOCK_READ {
                 (now, unread_at_clock) = (self.handle.now(), input.len());
@@ -149,5 +157,18 @@ impl Native {
         // Writing the errors of rejected requests may make room without any event on the socket.
         self.clients.flush();
         Ok(client.reading() == Reading::Wanted)
+    }
+}
+
+/// Whether a request is served beyond the limit on connections. Long downloads are not, because the
+/// reserve may evict their connection.
+#[cold]
+fn is_administrative(frame: &Frame) -> bool {
+    match frame.kind {
+        Kind::STATUS | Kind::DETAILS | Kind::FEATURES | Kind::CERTIFICATES | Kind::LOG => true,
+        Kind::LOGIN | Kind::AUTH | Kind::ACTIVITY | Kind::USAGE | Kind::QUOTA => true,
+        Kind::CHANGE | Kind::TRANSFER => true,
+        Kind::GET => Get::decode_body(&frame.body).is_ok_and(|get| get.key == PROBE_KEY),
+        _ => false,
     }
 }

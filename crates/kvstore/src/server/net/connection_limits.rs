@@ -2,11 +2,14 @@
 //! clients there are, and however many connections say nothing at all, a server of the cluster gets
 //! in. A connection without a handshake is closed when its place is needed: the oldest of the
 //! address that has most of them. An idle HTTP connection is closed when a client needs its place.
+//! If there is none, the client gets a place in the [reserve](super::reserve).
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, VecDeque};
+use std::io;
 use std::net::IpAddr;
 use std::rc::Rc;
+use std::sync::Arc;
 
 use tokio::sync::Notify;
 
@@ -14,13 +17,18 @@ use super::http_connections::HttpConnections;
 use super::process_limits::{
     ClientLimit, MEMBER_CONNECTIONS_MAX, PENDING_HANDSHAKES_MAX, UNKNOWN_SERVER_CONNECTIONS_MAX,
 };
+use super::reserve::Reserve;
 use crate::frontend::{ConnectionSlot, Permit, Permits};
+use crate::server::events::{Logger, Record};
 
 /// The places that there are, and who has them.
-#[derive(Debug)]
 pub(crate) struct ConnectionLimits {
-    limit: ClientLimit,
     clients: Permits,
+    reserve: Reserve,
+    /// The error for a client beyond the limit.
+    refusal: Arc<str>,
+    /// Where to log that the limit on clients is reached.
+    logger: Option<Logger>,
     members: Permits,
     unknown_servers: Permits,
     /// Connections that have not said what they are, the oldest first.
@@ -28,10 +36,9 @@ pub(crate) struct ConnectionLimits {
     http: RefCell<HttpConnections>,
 }
 
-/// What a connection turned out to be.
+/// What a connection from another server turned out to be.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum ConnectionKind {
-    Client,
+pub(super) enum ServerKind {
     /// A server of the cluster.
     Member,
     /// A server that no list names.
@@ -43,14 +50,27 @@ pub(super) enum ConnectionKind {
 pub(super) struct PendingHandshake {
     address: IpAddr,
     /// It must go.
-    pub(super) evicted: Notify,
+    evicted: Notify,
+}
+
+impl PendingHandshake {
+    /// Runs a step of the handshake, or fails when the connection must give up its place.
+    pub(super) async fn unless_evicted<T>(&self, step: impl Future<Output = T>) -> io::Result<T> {
+        tokio::select! {
+            biased;
+            result = step => Ok(result),
+            () = self.evicted.notified() => Err(io::ErrorKind::ConnectionAborted.into()),
+        }
+    }
 }
 
 impl ConnectionLimits {
-    pub(crate) fn new(limit: ClientLimit) -> Self {
+    pub(super) fn new(limit: ClientLimit, logger: Option<Logger>) -> Self {
         Self {
-            limit,
             clients: Permits::new(limit.clients_max),
+            reserve: Reserve::new(),
+            refusal: limit.refusal().into(),
+            logger,
             members: Permits::new(MEMBER_CONNECTIONS_MAX),
             unknown_servers: Permits::new(UNKNOWN_SERVER_CONNECTIONS_MAX),
             pending: RefCell::default(),
@@ -61,17 +81,22 @@ impl ConnectionLimits {
     /// A client or a server has connected and said nothing yet.
     pub(super) fn add_pending(&self, address: IpAddr) -> Rc<PendingHandshake> {
         let connection = Rc::new(PendingHandshake { address, evicted: Notify::new() });
+        self.pending.borrow_mut().push_back(Rc::clone(&connection));
+        self.evict_excess_pending();
+        connection
+    }
+
+    /// Connections without a handshake may use the places that clients leave free.
+    fn evict_excess_pending(&self) {
         let mut pending = self.pending.borrow_mut();
-        pending.push_back(Rc::clone(&connection));
         let clients = u64::from(self.clients.taken());
-        let places = u64::from(self.limit.clients_max) + u64::from(PENDING_HANDSHAKES_MAX);
+        let places = u64::from(self.clients.count_max()) + u64::from(PENDING_HANDSHAKES_MAX);
         if clients + pending.len() as u64 > places
             && let Some(at) = eviction_candidate(&pending)
             && let Some(gone) = pending.remove(at)
         {
             gone.evicted.notify_one();
         }
-        connection
     }
 
     /// It has said what it is, or left, or was told to go.
@@ -79,24 +104,42 @@ impl ConnectionLimits {
         self.pending.borrow_mut().retain(|other| !Rc::ptr_eq(other, who));
     }
 
-    /// A permit for a connection of this kind, unless their limit is reached.
-    pub(super) fn admit(&self, kind: ConnectionKind) -> Option<Permit> {
-        match kind {
-            ConnectionKind::Client => self.clients.try_acquire(),
-            ConnectionKind::Member => self.members.try_acquire(),
-            ConnectionKind::UnknownServer => self.unknown_servers.try_acquire(),
+    /// A slot for a connection from another server, unless the limit of its kind is reached.
+    pub(super) fn admit_server(&self, kind: ServerKind) -> Option<ConnectionSlot> {
+        let permits = match kind {
+            ServerKind::Member => &self.members,
+            ServerKind::UnknownServer => &self.unknown_servers,
+        };
+        permits.try_acquire().map(ConnectionSlot::permanent)
+    }
+
+    /// A slot for a client of the binary protocol.
+    pub(super) async fn admit_client(&self) -> ConnectionSlot {
+        match self.client_permit().await {
+            Some(permit) => ConnectionSlot::permanent(permit),
+            None => self.reserve.admit(&self.refusal).await,
         }
     }
 
-    /// A slot for a connection to the HTTP address, unless the limit of clients is reached.
-    pub(super) fn admit_http(&self) -> Option<ConnectionSlot> {
-        Some(self.http.borrow_mut().add(self.clients.try_acquire()?, self.clients.taken()))
+    /// A slot for an HTTP connection.
+    pub(super) async fn admit_http(&self) -> ConnectionSlot {
+        let Some(permit) = self.client_permit().await else {
+            return self.reserve.admit(&self.refusal).await;
+        };
+        self.evict_excess_pending();
+        self.http.borrow_mut().add(permit, self.clients.taken())
     }
 
-    /// At the limit of clients, closes the HTTP connection that has been idle longest.
-    pub(super) async fn make_room_for_client(&self) {
-        while self.clients.taken() >= self.limit.clients_max {
-            let Some(idle) = self.http.borrow_mut().take_longest_idle() else { return };
+    /// At the limit, closes the HTTP connection that has been idle longest, if there is one.
+    async fn client_permit(&self) -> Option<Permit> {
+        loop {
+            if let Some(permit) = self.clients.try_acquire() {
+                return Some(permit);
+            }
+            if let Some(logger) = &self.logger {
+                logger.log(Record::warning("connection-limit", &self.refusal));
+            }
+            let idle = self.http.borrow_mut().take_longest_idle()?;
             idle.evict().await;
         }
     }
@@ -108,16 +151,6 @@ impl ConnectionLimits {
 
     pub(crate) fn has_http_connections(&self) -> bool {
         self.http.borrow().is_any_open()
-    }
-
-    /// Why a connection is refused when all places of its kind are taken.
-    pub(super) fn refusal(&self, kind: ConnectionKind) -> String {
-        match kind {
-            ConnectionKind::Client => self.limit.refusal(),
-            ConnectionKind::Member | ConnectionKind::UnknownServer => {
-                "this server has reached its limit of connections from other servers".to_owned()
-            }
-        }
     }
 }
 
@@ -134,6 +167,7 @@ fn eviction_candidate(pending: &VecDeque<Rc<PendingHandshake>>) -> Option<usize>
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::server::net::process_limits::RESERVE_CONNECTIONS_MAX;
     use std::time::Duration;
     use tokio::time::timeout;
 
@@ -143,7 +177,7 @@ mod tests {
 
     #[tokio::test]
     async fn the_oldest_silent_connection_of_the_busiest_address_makes_room() {
-        let limits = ConnectionLimits::new(ClientLimit::new(0, u64::MAX));
+        let limits = ConnectionLimits::new(ClientLimit::fixed(0), None);
         let address = |last| IpAddr::from([127, 0, 0, last]);
         let other = limits.add_pending(address(1));
         let crowd: Vec<_> =
@@ -161,18 +195,42 @@ mod tests {
         assert!(!must_leave(crowd.next().unwrap()).await);
     }
 
-    #[test]
-    fn clients_take_no_place_of_a_member_and_a_place_is_given_back() {
-        let limits = ConnectionLimits::new(ClientLimit::new(1, u64::MAX));
-        let client = limits.admit(ConnectionKind::Client).unwrap();
-        assert!(limits.admit(ConnectionKind::Client).is_none());
-        assert!(limits.admit(ConnectionKind::Member).is_some());
+    #[tokio::test]
+    async fn clients_take_no_place_of_a_member_and_a_place_is_given_back() {
+        let limits = ConnectionLimits::new(ClientLimit::fixed(1), None);
+        let client = limits.admit_client().await;
+        assert!(client.refusal().is_none() && limits.admit_client().await.refusal().is_some());
+        assert!(limits.admit_server(ServerKind::Member).is_some());
         let unknown_servers: Vec<_> = (0..=UNKNOWN_SERVER_CONNECTIONS_MAX)
-            .filter_map(|_| limits.admit(ConnectionKind::UnknownServer))
+            .filter_map(|_| limits.admit_server(ServerKind::UnknownServer))
             .collect();
         assert_eq!(unknown_servers.len() as u64, u64::from(UNKNOWN_SERVER_CONNECTIONS_MAX));
-        assert!(limits.admit(ConnectionKind::Member).is_some());
+        assert!(limits.admit_server(ServerKind::Member).is_some());
         drop(client);
-        assert!(limits.admit(ConnectionKind::Client).is_some());
+        assert!(limits.admit_client().await.refusal().is_none());
+    }
+
+    #[tokio::test]
+    async fn a_full_reserve_evicts_its_oldest_connection() {
+        let limits = ConnectionLimits::new(ClientLimit::fixed(0), None);
+        let (oldest, mut others) = (limits.admit_http().await, Vec::new());
+        for _ in 1..RESERVE_CONNECTIONS_MAX {
+            others.push(limits.admit_client().await);
+        }
+        oldest.set_busy();
+        let (slot, ()) = tokio::join!(limits.admit_http(), async move { oldest.evicted().await });
+        assert!(slot.refusal().is_some());
+        assert!(timeout(Duration::from_millis(1), others[0].evicted()).await.is_err());
+    }
+
+    #[tokio::test]
+    async fn an_http_client_takes_its_place_from_a_silent_connection() {
+        let limits = ConnectionLimits::new(ClientLimit::fixed(1), None);
+        let address = IpAddr::from([127, 0, 0, 1]);
+        let silent: Vec<_> =
+            (0..=PENDING_HANDSHAKES_MAX).map(|_| limits.add_pending(address)).collect();
+        assert!(!must_leave(&silent[0]).await);
+        let _client = limits.admit_http().await;
+        assert!(must_leave(&silent[0]).await);
     }
 }

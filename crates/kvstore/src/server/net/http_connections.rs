@@ -29,6 +29,8 @@ impl HttpConnections {
     }
 
     pub(super) fn take_longest_idle(&mut self) -> Option<SlotMonitor> {
+        // On a server that is full of watches, the search would reorder all of them in vain.
+        self.monitors.values().find(|it| it.is_open() && it.idle_since().is_some())?;
         let mut busy = Vec::new();
         let mut found = None;
         while found.is_none()

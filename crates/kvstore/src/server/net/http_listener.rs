@@ -1,6 +1,6 @@
 //! The HTTP addresses: binds them, and passes their connections to the workers.
 
-use std::io::{self, Write};
+use std::io;
 use std::net::SocketAddr;
 use std::rc::Rc;
 
@@ -11,7 +11,7 @@ use tokio::time::{sleep, timeout};
 
 use super::access::{self, Link};
 use super::bind::Bound;
-use super::connection_limits::{ConnectionKind, ConnectionLimits};
+use super::connection_limits::ConnectionLimits;
 use super::endpoint::{Accepts, Endpoint, advertised_url, endpoints, with_port};
 use super::listener::{ACCEPT_PAUSE, ACCEPTS_PER_TURN, Reception};
 use super::plaintext_http;
@@ -206,20 +206,17 @@ impl Acceptor {
                 continue;
             };
             let Some((socket, remote)) = accepted else { continue };
-            limits.make_room_for_client().await;
-            match limits.admit_http() {
-                Some(slot) if self.tls.is_none() && self.binary.is_none() => {
-                    self.serve(self.plaintext(socket, remote), remote, slot);
-                }
-                Some(slot) => {
-                    while handshakes.try_join_next().is_some() {}
-                    handshakes.spawn_local(Rc::clone(&self).open(socket, remote, slot));
-                }
-                None => {
-                    let _ = self.refuse(socket, &limits);
-                    // The search for an idle connection has looked at all of them.
-                    yield_now().await;
-                }
+            let slot = limits.admit_http().await;
+            let is_full = slot.refusal().is_some();
+            if self.tls.is_none() && self.binary.is_none() {
+                self.serve(self.plaintext(socket, remote), remote, slot);
+            } else {
+                while handshakes.try_join_next().is_some() {}
+                handshakes.spawn_local(Rc::clone(&self).open(socket, remote, slot));
+            }
+            if is_full {
+                // The search for an idle connection has looked at all of them.
+                yield_now().await;
             }
         }
     }
@@ -229,17 +226,22 @@ impl Acceptor {
         let opened = tokio::select! {
             biased;
             () = slot.evicted() => None,
-            opened = self.shake_hands(socket, remote) => opened,
+            opened = self.shake_hands(socket, remote, &slot) => opened,
         };
         if let Some(opened) = opened {
             self.serve(opened, remote, slot);
         }
     }
 
-    async fn shake_hands(&self, socket: TcpStream, remote: SocketAddr) -> Option<Opened> {
+    async fn shake_hands(
+        &self,
+        socket: TcpStream,
+        remote: SocketAddr,
+        slot: &ConnectionSlot,
+    ) -> Option<Opened> {
         if let Some(tls) = &self.tls {
             if timeout(HANDSHAKE_TIMEOUT, starts_with_tls(&socket)).await.ok()?.ok()? {
-                return self.secure(tls, socket, remote).await;
+                return self.secure(tls, socket, remote, slot).await;
             }
             if self.accepts == Accepts::Tls {
                 self.rejections.report_plaintext(self.port, remote);
@@ -256,14 +258,20 @@ impl Acceptor {
         tls: &ServerTls,
         socket: TcpStream,
         remote: SocketAddr,
+        slot: &ConnectionSlot,
     ) -> Option<Opened> {
-        match tls.accept(&socket, self.port, remote).await {
+        // The reserve serves no HTTP/2. A gRPC client is then refused before any cryptography.
+        let is_offered = |protocol: &[u8]| slot.refusal().is_none() || protocol != b"h2";
+        match tls.accept_offering(&socket, (self.port, remote), is_offered).await {
             Ok(tls) => {
                 let layer = Layer::Tls(tls.session, tls.input);
                 Some(Opened { socket, layer, caller: tls.caller, is_binary: tls.is_binary })
             }
             Err(reason) => {
-                self.rejections.report(self.port, remote, reason);
+                // The limit is logged already, and is the likely cause.
+                if slot.refusal().is_none() {
+                    self.rejections.report(self.port, remote, reason);
+                }
                 close_gently(socket).await;
                 None
             }
@@ -302,16 +310,6 @@ impl Acceptor {
             peer_port_input: None,
             slot,
         });
-    }
-
-    /// Closes a connection above the limit. Only a plaintext HTTP/1 client can be told why.
-    fn refuse(&self, socket: TcpStream, limits: &ConnectionLimits) -> io::Result<()> {
-        if self.tls.is_some() {
-            return Ok(());
-        }
-        let text = limits.refusal(ConnectionKind::Client);
-        let response = plaintext_http::http1_response("503 Service Unavailable", &text);
-        socket.into_std()?.write_all(response.as_bytes())
     }
 }
 

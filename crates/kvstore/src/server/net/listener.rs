@@ -14,11 +14,11 @@ use tokio::task::{JoinSet, spawn_local, yield_now};
 use tokio::time::{sleep, timeout};
 
 use super::access::{self, Link};
-use super::connection_limits::{ConnectionKind, ConnectionLimits, PendingHandshake};
+use super::connection_limits::{ConnectionLimits, PendingHandshake, ServerKind};
 use super::endpoint::Accepts;
 use super::stream_listener::{StreamListener, UNIX_REMOTE, probe_when_idle};
 use super::{peer_http, relay};
-use crate::frontend::{Layer, NewClient, Permit, WorkerPool};
+use crate::frontend::{ConnectionSlot, Layer, NewClient, WorkerPool};
 use crate::peer_identity::{PeerSession, read_hello};
 use crate::server::peer::{self, PeerCredential};
 use crate::server::platform;
@@ -250,18 +250,18 @@ impl Reception {
                 && peer_http::admits(server, &opened.socket, &opened.input, opened.remote).await;
             io::Result::Ok((opened, is_http))
         };
-        let (opened, is_http) = tokio::select! {
-            opened = opening => opened?,
-            () = pending.evicted.notified() => return Ok(()),
-        };
+        let (opened, is_http) = pending.unless_evicted(opening).await??;
+        // A connection stays pending while it waits for a slot, which limits the number that wait.
         if is_http {
-            return peer_http::serve(workers, limits, opened.socket, opened.input).await;
+            let served = peer_http::serve(workers, limits, opened.socket, opened.input);
+            return pending.unless_evicted(served).await?;
         }
         let refused = match identify(server, &opened) {
             Ok((version, accepted)) => {
+                let admitted = pending.unless_evicted(admit(server, limits, &accepted)).await?;
                 limits.handshake_done(pending);
-                match admit(server, limits, &accepted).await {
-                    Ok(permit) => return self.serve(opened, (version, accepted), permit).await,
+                match admitted {
+                    Ok(slot) => return self.serve(opened, (version, accepted), slot).await,
                     Err(refused) => refused,
                 }
             }
@@ -280,10 +280,7 @@ impl Reception {
         let socket = opened.socket.into_socket();
         // A ClientHello is longer than what has been read.
         if is_tls_record(&opened.input) {
-            tokio::select! {
-                () = close_gently(socket) => {}
-                () = pending.evicted.notified() => {}
-            }
+            pending.unless_evicted(close_gently(socket)).await?;
         }
         Ok(())
     }
@@ -293,7 +290,7 @@ impl Reception {
         &self,
         opened: Opened,
         (version, accepted): (u16, Accepted),
-        permit: Permit,
+        slot: ConnectionSlot,
     ) -> io::Result<()> {
         let (server, begins_relay) = (&self.server, opened.begins_relay());
         let Opened { socket, credential, remote: address, mut input, .. } = opened;
@@ -307,7 +304,8 @@ impl Reception {
             Accepted::Client { needs_auth } if begins_relay => {
                 let (client, handle) =
                     (Relayed { version, caller, address, needs_auth }, self.workers.handle());
-                return Box::pin(relay::serve(server, &handle, (socket, input), client)).await;
+                let relay = Box::pin(relay::serve(server, &handle, (socket, input), client));
+                return self.with_second_slot(slot, relay).await;
             }
             Accepted::Client { needs_auth } => Relayed { version, caller, address, needs_auth },
             Accepted::Relay(session) => {
@@ -329,7 +327,24 @@ impl Reception {
         };
         let Relayed { version, caller, address, needs_auth } = client;
         let level = level_of_version(version);
-        self.workers.serve(NewClient { socket, input, level, permit, caller, needs_auth, address })
+        self.workers.serve(NewClient { socket, input, level, slot, caller, needs_auth, address })
+    }
+
+    /// Runs a relay, whose connection to the other member needs a file descriptor too.
+    async fn with_second_slot(
+        &self,
+        first: ConnectionSlot,
+        relay: impl Future<Output = io::Result<()>>,
+    ) -> io::Result<()> {
+        let second = tokio::select! {
+            second = self.limits.admit_client() => second,
+            () = first.evicted() => return Ok(()),
+        };
+        tokio::select! {
+            result = relay => result,
+            () = first.evicted() => Ok(()),
+            () = second.evicted() => Ok(()),
+        }
     }
 }
 
@@ -341,26 +356,19 @@ fn respond(socket: &BufferedSocket, directions: Directions, with: &impl Message)
     Ok(())
 }
 
-/// A permit for a connection of that kind, unless there are too many.
+/// A slot for a connection of that kind, unless there are too many from other servers.
 async fn admit(
     server: &SharedServer,
     limits: &ConnectionLimits,
     accepted: &Accepted,
-) -> Result<Permit, Refused> {
-    let kind = match accepted {
-        Accepted::Client { .. } | Accepted::Relay(_) => {
-            limits.make_room_for_client().await;
-            ConnectionKind::Client
-        }
-        Accepted::Peer(peer) | Accepted::Snapshots(peer) => {
-            match server.borrow().local.is_listed(peer.member.id) {
-                true => ConnectionKind::Member,
-                false => ConnectionKind::UnknownServer,
-            }
-        }
+) -> Result<ConnectionSlot, Refused> {
+    let (Accepted::Peer(peer) | Accepted::Snapshots(peer)) = accepted else {
+        return Ok(limits.admit_client().await);
     };
-    let refused = || Refused::new(RefusedReason::TooManyConnections, limits.refusal(kind));
-    limits.admit(kind).ok_or_else(refused)
+    let is_member = server.borrow().local.is_listed(peer.member.id);
+    let kind = if is_member { ServerKind::Member } else { ServerKind::UnknownServer };
+    let text = "this server has reached its limit of connections from other servers";
+    limits.admit_server(kind).ok_or_else(|| Refused::new(RefusedReason::TooManyConnections, text))
 }
 
 /// What a connection was accepted as.

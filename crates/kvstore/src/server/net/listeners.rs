@@ -94,7 +94,8 @@ impl BoundAddresses {
             let listener = |socket| NativeListener { socket, accepts_plaintext_peers };
             sockets.extend(bound.listen_for_peers()?.into_iter().map(listener));
         }
-        let limits = Rc::new(ConnectionLimits::new(limit));
+        let logger = server.borrow().events.logger().clone();
+        let limits = Rc::new(ConnectionLimits::new(limit, Some(logger)));
         server.borrow_mut().meter.clients = Some(limits.clients());
         let for_clients = self.http.iter().filter(|_| !settings.config.node.clients_at_addr);
         let reception = Rc::new(Reception {

@@ -46,7 +46,7 @@ impl BoundMetrics {
         server: &Server,
         workers: &Rc<WorkerPool>,
     ) -> Result<JoinSet<()>, ServeError> {
-        let limits = Rc::new(ConnectionLimits::new(ClientLimit::of_metrics()));
+        let limits = Rc::new(ConnectionLimits::new(ClientLimit::of_metrics(), None));
         let mut tasks = JoinSet::new();
         for (bound, accepts) in self.bound {
             let acceptor = Rc::new(Acceptor::new(server, workers, Port::Metrics, accepts));

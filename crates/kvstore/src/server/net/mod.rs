@@ -14,5 +14,6 @@ mod peer_http;
 mod plaintext_http;
 pub(super) mod process_limits;
 mod relay;
+mod reserve;
 pub(super) mod source_address;
 pub(super) mod stream_listener;

@@ -53,8 +53,7 @@ pub(super) async fn serve(
     socket: BufferedSocket,
     input: BytesMut,
 ) -> io::Result<()> {
-    limits.make_room_for_client().await;
-    let Some(slot) = limits.admit_http() else { return Ok(()) };
+    let slot = limits.admit_http().await;
     let (socket, session) = socket.into_parts();
     let is_loopback = socket.local_addr().is_ok_and(|it| it.ip().to_canonical().is_loopback());
     let layer = session.map_or(Layer::Plaintext(None), |it| Layer::Tls(it, BytesMut::new()));

@@ -1,4 +1,4 @@
-//! The plaintext responses with which the HTTP address refuses a connection.
+//! The plaintext response with which the HTTP address refuses a connection.
 
 use tokio::io::AsyncWriteExt;
 use tokio::net::TcpStream;
@@ -9,13 +9,11 @@ use crate::server::tls::close_gently;
 /// after a GOAWAY, gRPC would reconnect without a pause and not show the reason.
 pub(super) async fn refuse(mut socket: TcpStream) {
     let text = "this server requires TLS, and the request is plaintext; use https://";
-    if socket.write_all(http1_response("400 Bad Request", text).as_bytes()).await.is_ok() {
+    let length = text.len() + 1;
+    let response = format!(
+        "HTTP/1.1 400 Bad Request\r\nconnection: close\r\ncontent-length: {length}\r\n\r\n{text}\n"
+    );
+    if socket.write_all(response.as_bytes()).await.is_ok() {
         close_gently(socket).await;
     }
-}
-
-/// A response after which the connection is closed.
-pub(super) fn http1_response(status: &str, text: &str) -> String {
-    let length = text.len() + 1;
-    format!("HTTP/1.1 {status}\r\nconnection: close\r\ncontent-length: {length}\r\n\r\n{text}\n")
 }

@@ -1,7 +1,13 @@
-//! The limits of the system on a process that a server may exceed: the number of open files and the
-//! size of a file. The server warns of them at its start, before a client or a write fails.
+//! The limits of the system on a process that a server may exceed: its open files, its memory and
+//! the size of a file. The limit on client connections follows from the first two. The server warns
+//! of low limits at its start, before a client or a write fails.
 
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+
+use crate::memory_limit;
+
+/// Connections beyond the limit on clients, which serve only health checks and administration.
+pub(super) const RESERVE_CONNECTIONS_MAX: u32 = 64;
 
 /// Connections beyond the clients' that have not said what they are.
 pub(super) const PENDING_HANDSHAKES_MAX: u32 = 32;
@@ -13,12 +19,24 @@ pub(super) const MEMBER_CONNECTIONS_MAX: u32 = 128;
 pub(super) const UNKNOWN_SERVER_CONNECTIONS_MAX: u32 = 64;
 
 /// All of these, beside the clients' own.
-const OTHER_CONNECTIONS_MAX: u32 =
-    PENDING_HANDSHAKES_MAX + MEMBER_CONNECTIONS_MAX + UNKNOWN_SERVER_CONNECTIONS_MAX;
+const OTHER_CONNECTIONS_MAX: u32 = RESERVE_CONNECTIONS_MAX
+    + PENDING_HANDSHAKES_MAX
+    + MEMBER_CONNECTIONS_MAX
+    + UNKNOWN_SERVER_CONNECTIONS_MAX;
 
 /// Files that no client's connection may take: those of the log and of the links, and the places
 /// of other connections.
 const RESERVED_FILES: u64 = 64 + OTHER_CONNECTIONS_MAX as u64;
+
+/// Open value files take up to an eighth of the file limit, and at most this many descriptors.
+const VALUE_FILES_MAX: u64 = 256;
+
+/// The memory of the machine for each client connection of the default limit. A TLS connection with
+/// a watch uses about half of it, so a server at the limit has the rest for its data.
+const MEMORY_BYTES_PER_CLIENT: u64 = 96 << 10;
+
+/// The default limit is at least this if the file limit allows it, and the server warns otherwise.
+const DEFAULT_CLIENTS_MIN: u32 = 4096;
 
 /// Connections to the metrics listener. They do not count as clients, so that probes work on a
 /// server that is at its limit, and cannot bring it there.
@@ -32,11 +50,13 @@ const FILES_PER_IO_THREAD: u64 = 4;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct ClientLimit {
     pub(crate) clients_max: u32,
-    /// What the configuration allows.
-    configured: u32,
+    /// `[limits] connections`.
+    configured: Option<u32>,
+    /// The limit if there were enough files.
+    wanted: u32,
     /// How many files this process may open.
     open_files_max: u64,
-    /// How many of them are not for clients.
+    /// How many of them are neither for clients nor for value files.
     reserved: u64,
 }
 
@@ -52,30 +72,42 @@ pub fn raise_file_limit(needed: u64) {
 
 impl ClientLimit {
     /// The limit of this process, which first asks for as many files as it may have.
-    pub(crate) fn of_process(configured: u32, io_threads: u16, metrics: Option<Self>) -> Self {
+    pub(crate) fn of_process(
+        configured: Option<u32>,
+        io_threads: u16,
+        metrics: Option<Self>,
+    ) -> Self {
         let reserved = RESERVED_FILES
             + FILES_PER_IO_THREAD * u64::from(io_threads)
             + metrics.map_or(0, |metrics| metrics.clients_max.into());
-        raise_file_limit(u64::from(configured) + reserved);
+        let needed = configured.unwrap_or(DEFAULT_CLIENTS_MIN);
+        raise_file_limit(u64::from(needed) + reserved + VALUE_FILES_MAX);
         let open_files_max = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX);
-        Self::reserving(reserved, configured, open_files_max)
+        Self::derive(configured, memory_limit::limit_bytes(), open_files_max, reserved)
     }
 
     /// The limit of the metrics listener.
     pub(crate) fn of_metrics() -> Self {
-        Self::reserving(0, METRICS_CONNECTIONS_MAX, u64::MAX)
+        Self::fixed(METRICS_CONNECTIONS_MAX)
     }
 
-    /// The limit where a process may open so many files.
-    #[cfg(test)]
-    pub(crate) fn new(configured: u32, open_files_max: u64) -> Self {
-        Self::reserving(RESERVED_FILES, configured, open_files_max)
+    /// A limit that does not depend on the process.
+    pub(super) fn fixed(clients_max: u32) -> Self {
+        Self::derive(Some(clients_max), None, u64::MAX, 0)
     }
 
-    fn reserving(reserved: u64, configured: u32, open_files_max: u64) -> Self {
-        let left = open_files_max.saturating_sub(reserved).max(1);
-        let clients_max = configured.min(u32::try_from(left).unwrap_or(u32::MAX));
-        Self { clients_max, configured, open_files_max, reserved }
+    fn derive(
+        configured: Option<u32>,
+        memory_bytes: Option<u64>,
+        open_files_max: u64,
+        reserved: u64,
+    ) -> Self {
+        let count = |number: u64| u32::try_from(number).unwrap_or(u32::MAX);
+        let by_memory = memory_bytes.map_or(u32::MAX, |it| count(it / MEMORY_BYTES_PER_CLIENT));
+        let wanted = configured.unwrap_or(by_memory.max(DEFAULT_CLIENTS_MIN));
+        let value_files = VALUE_FILES_MAX.min(open_files_max / 8);
+        let by_files = count(open_files_max.saturating_sub(reserved + value_files).max(1));
+        Self { clients_max: wanted.min(by_files), configured, wanted, open_files_max, reserved }
     }
 
     /// How many there can be, in words.
@@ -86,19 +118,16 @@ impl ClientLimit {
         }
     }
 
-    fn is_short_of_files(&self) -> bool {
-        self.clients_max < self.configured
-    }
-
-    /// What to say at the start, where fewer clients fit than the configuration allows.
+    /// What to say at the start, where the file limit allows too few clients.
     pub(crate) fn warning(&self) -> Option<String> {
-        let Self { clients_max, configured, open_files_max, reserved } = self;
-        let needed = u64::from(*configured) + reserved;
-        self.is_short_of_files().then(|| {
+        let Self { clients_max, configured, open_files_max, reserved, .. } = self;
+        let expected = configured.unwrap_or(DEFAULT_CLIENTS_MIN);
+        let needed = u64::from(expected) + reserved + VALUE_FILES_MAX;
+        (*clients_max < expected).then(|| {
             format!(
-                "at most {} can connect instead of the configured {configured}, because the open \
-                 file limit is {open_files_max}; start the server with `ulimit -n {needed}` \
-                 (systemd: LimitNOFILE={needed}), or set [limits] connections = {clients_max}",
+                "at most {} can connect instead of {expected}, because the open file limit is \
+                 {open_files_max}; start the server with `ulimit -n {needed}` or more (systemd: \
+                 LimitNOFILE={needed}), or set [limits] connections = {clients_max}",
                 self.clients()
             )
         })
@@ -107,17 +136,18 @@ impl ClientLimit {
     /// Why a client is refused when all places are taken.
     pub(crate) fn refusal(&self) -> String {
         let (clients, open_files_max) = (self.clients(), self.open_files_max);
-        match self.is_short_of_files() {
-            true => format!(
-                "too many connections: the open file limit of {open_files_max} allows only \
-                 {clients}; close some connections, or restart the server with a higher `ulimit \
-                 -n`"
+        let (cause, remedy) = match self.configured {
+            _ if self.clients_max < self.wanted => (
+                format!("the open file limit of {open_files_max} allows only {clients}"),
+                "restart the server with a higher `ulimit -n`",
             ),
-            false => format!(
-                "too many connections: the limit is {clients}; close some connections, or raise \
-                 [limits] connections"
+            Some(_) => (format!("the limit is {clients}"), "raise [limits] connections"),
+            None => (
+                format!("the server's memory allows only {clients}"),
+                "add memory or set [limits] connections",
             ),
-        }
+        };
+        format!("too many connections: {cause}; close some connections, or {remedy}")
     }
 }
 
@@ -138,28 +168,35 @@ pub(crate) fn file_size_warning() -> Option<String> {
 mod tests {
     use super::*;
 
-    #[test]
-    fn a_limit_of_open_files_is_named_where_it_counts() {
-        let limit = ClientLimit::new(4096, 1024);
-        assert_eq!(limit.clients_max, 736);
-        let warning = limit.warning().unwrap();
-        assert!(warning.contains("736 clients") && warning.contains("ulimit -n 4384"), "{warning}");
-        assert!(limit.refusal().contains("`ulimit -n`"), "{}", limit.refusal());
-        // What the warning asks for is enough.
-        assert_eq!(ClientLimit::new(4096, 4384).warning(), None);
-        assert_eq!(ClientLimit::new(736, 1024).warning(), None);
+    fn limit(configured: Option<u32>, memory_mib: u64, open_files_max: u64) -> ClientLimit {
+        ClientLimit::derive(configured, Some(memory_mib << 20), open_files_max, RESERVED_FILES)
+    }
 
-        let enough = ClientLimit::new(4096, u64::MAX);
-        assert_eq!((enough.clients_max, enough.warning()), (4096, None));
-        assert!(enough.refusal().contains("[limits] connections"), "{}", enough.refusal());
+    #[test]
+    fn the_limit_follows_the_scarcer_resource_and_the_refusal_names_it() {
+        for (limit, clients_max, cause) in [
+            (limit(None, 16 << 10, 65_536), 64_928, "`ulimit -n`"),
+            (limit(None, 3 << 10, 1 << 20), 32_768, "memory"),
+            (limit(None, 128, 1 << 20), 4096, "memory"),
+            (limit(Some(50_000), 128, 1 << 20), 50_000, "raise [limits] connections"),
+        ] {
+            assert_eq!((limit.clients_max, limit.warning()), (clients_max, None));
+            assert!(limit.refusal().contains(cause), "{}", limit.refusal());
+        }
+    }
+
+    #[test]
+    fn both_remedies_of_the_warning_end_it() {
+        let warning = limit(None, 1024, 1024).warning().unwrap();
+        assert!(warning.contains("= 544") && warning.contains("ulimit -n 4704"), "{warning}");
+        assert_eq!(limit(None, 1024, 4704).warning(), None);
+        assert_eq!(limit(Some(544), 1024, 1024).warning(), None);
+        assert!(limit(Some(10_000), 1024, 8192).warning().is_some());
     }
 
     #[test]
     fn one_client_fits_whatever_the_system_says() {
-        let limit = ClientLimit::new(4096, 100);
-        assert_eq!(limit.clients_max, 1);
-        assert!(
-            limit.warning().is_some_and(|text| text.starts_with("at most 1 client can connect"))
-        );
+        let warning = limit(None, 1024, 100).warning().unwrap();
+        assert!(warning.starts_with("at most 1 client can connect"), "{warning}");
     }
 }

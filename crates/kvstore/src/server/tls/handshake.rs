@@ -80,6 +80,16 @@ impl ServerTls {
         port: Port,
         remote: SocketAddr,
     ) -> Result<Established, String> {
+        self.accept_offering(socket, (port, remote), |_| true).await
+    }
+
+    /// Like [`accept`](Self::accept), with only some of the port's ALPN protocols.
+    pub(in crate::server) async fn accept_offering(
+        &self,
+        socket: &TcpStream,
+        (port, remote): (Port, SocketAddr),
+        is_offered: impl Fn(&[u8]) -> bool,
+    ) -> Result<Established, String> {
         let mut other = Remote::Client;
         let handshake = async {
             let hello = read_hello(socket).await?;
@@ -95,6 +105,9 @@ impl ServerTls {
             let mut config = Arc::clone(&profile.config);
             if port == Port::Clients {
                 Arc::make_mut(&mut config).alpn_protocols.push(CLIENT_PROTOCOL.to_vec());
+            }
+            if !config.alpn_protocols.iter().all(|it| is_offered(it)) {
+                Arc::make_mut(&mut config).alpn_protocols.retain(|it| is_offered(it));
             }
             let started =
                 lane.run(remote.ip(), move || hello.into_connection(config).map_err(Box::new));
