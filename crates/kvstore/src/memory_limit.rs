@@ -12,6 +12,18 @@ pub fn limit_bytes() -> Option<u64> {
     *LIMIT
 }
 
+/// The factor by which a server multiplies its limits on the memory for requests, responses and
+/// watches: 1 for each 4 GiB that it can use, from 1 to 16.
+#[must_use]
+pub fn scale() -> u64 {
+    limit_bytes().map_or(1, scale_of)
+}
+
+/// It rounds, because a machine reports a little less than its nominal memory.
+fn scale_of(memory_bytes: u64) -> u64 {
+    (memory_bytes.saturating_add(2 << 30) / (4 << 30)).clamp(1, 16)
+}
+
 fn find_limit(read: &dyn Fn(&Path) -> Option<String>) -> Option<u64> {
     let machine = read(Path::new("/proc/meminfo"))?;
     let kilobytes: u64 = machine.split_whitespace().nth(1)?.parse().ok()?;
@@ -37,7 +49,15 @@ fn find_limit(read: &dyn Fn(&Path) -> Option<String>) -> Option<u64> {
 
 #[cfg(test)]
 mod tests {
-    use super::find_limit;
+    use super::{find_limit, scale_of};
+
+    #[test]
+    fn the_scale_follows_the_nominal_memory() {
+        assert_eq!(
+            [256, 3900, 7800, 15_700, 1 << 20].map(|mib| scale_of(mib << 20)),
+            [1, 1, 2, 4, 16]
+        );
+    }
 
     #[test]
     fn the_lowest_limit_of_the_machine_and_the_groups_counts() {

@@ -137,6 +137,23 @@ fn only_the_leader_moves_leadership_and_only_to_a_voter() {
 }
 
 #[test]
+fn snapshots_beyond_the_limit_on_downloads_wait_for_their_turn() {
+    let cluster = started(1, "");
+    let gateway = Gateway::of(cluster.server("s1"));
+    // A snapshot must exceed the buffers of a socket.
+    for key in 0..10 {
+        gateway.call("/v3/kv/put", &put(&key.to_string(), vec![b'x'; 1 << 20]));
+    }
+    let begin = || gateway.send("POST", "/v3/maintenance/snapshot", "", "{}");
+    let mut running = [(); 4].map(|()| begin());
+    running.iter_mut().for_each(|it| assert!(it.next().unwrap()["result"]["blob"].is_string()));
+    let mut waiting = begin();
+    let [first, _others @ ..] = running;
+    assert_eq!(first.finish().0, 200);
+    assert!(waiting.next().unwrap()["result"]["blob"].is_string());
+}
+
+#[test]
 fn a_snapshot_is_saved_without_a_quorum_and_kvctl_verifies_and_restores_it() {
     let mut cluster = started(2, "");
     let gateway = Gateway::of(cluster.server("s1"));

@@ -40,7 +40,8 @@ async fn create(stream: &WatchStream, keys: Keys) -> Notice {
 #[tokio::test]
 async fn streams_with_too_many_watches_leave_room_for_small_ones() {
     let (_cluster, handle) = server().await;
-    let large = Keys::Key(vec![b'k'; (8 << 20) - 512].into());
+    let limit = (64 << 20) * kvstore::memory_limit::scale() as usize;
+    let large = Keys::Key(vec![b'k'; limit / 8 - 512].into());
     let streams = [(); 4].map(|()| WatchStream::open(&handle, Caller::Anonymous, &LARGE_EVENTS));
     for (stream, expected) in streams.iter().zip([8, 8, 8, 0]) {
         for _ in 0..expected {

@@ -110,7 +110,7 @@ fn flags_become_these_settings() {
         ("--quota-backend-bytes=5120", "quota = 65536", 1),
         ("--quota-backend-bytes=-1", "quota = 1099511627776", 0),
         ("--max-concurrent-streams=100", "streams = 100", 0),
-        ("--max-concurrent-streams=4294967295", "streams = 65536", 0),
+        ("--max-concurrent-streams=4294967295", "streams = 1048576", 0),
         ("--metrics=extensive", "grpc_histograms = true", 0),
         ("--bcrypt-cost=16", "bcrypt_cost = 16", 0),
         ("--bcrypt-cost=12", "bcrypt_cost = 12", 0),

@@ -7,6 +7,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use futures_util::future::LocalBoxFuture;
 use kvstore::config::HttpConfig;
 use kvstore::frontend::Handle;
+use kvstore::memory_limit;
 use tokio::sync::Semaphore;
 use tokio::task::spawn_blocking;
 use tonic::Status;
@@ -18,10 +19,10 @@ use crate::errors;
 use crate::metrics::RequestCounts;
 use crate::trace::Tracer;
 
-/// The memory for calls in flight and their requests, on all workers together.
+/// The memory for calls in flight and their requests, on all workers together, before scaling.
 const REQUEST_BYTES_MAX: usize = 256 << 20;
 
-/// The memory for responses that have been encoded and not yet sent, on all workers together.
+/// The same for responses that have been encoded and not yet sent.
 const RESPONSE_BYTES_MAX: usize = 512 << 20;
 
 /// The number of large requests that are parsed or validated at a time, each on a thread.
@@ -53,8 +54,9 @@ pub(crate) struct Worker {
 
 impl Shared {
     pub(crate) fn new(settings: HttpConfig) -> Shared {
-        let (requests, responses) =
-            (Budget::new(REQUEST_BYTES_MAX), Budget::new(RESPONSE_BYTES_MAX));
+        let scale = memory_limit::scale() as usize;
+        let [requests, responses] =
+            [REQUEST_BYTES_MAX, RESPONSE_BYTES_MAX].map(|it| Budget::new(it.saturating_mul(scale)));
         let helper_threads = Arc::new(Semaphore::new(HELPER_THREADS_MAX));
         let (counts, states) = Default::default();
         Shared { settings, requests, responses, counts, helper_threads, states }

@@ -178,8 +178,8 @@ impl fmt::Display for HttpUrl {
 }
 
 impl HttpConfig {
-    /// The highest `streams`. The memory for requests runs out before a connection has so many.
-    pub const STREAMS_MAX: u32 = 65_536;
+    /// The default and the highest `streams`. The memory for requests runs out before that.
+    pub const STREAMS_MAX: u32 = 1 << 20;
 
     /// etcd's default for the size of a write. It is also the lowest setting.
     pub const DEFAULT_REQUEST_BYTES: usize = 1536 << 10;
@@ -203,7 +203,7 @@ impl Default for HttpConfig {
             cors: Vec::new(),
             json_apis: true,
             grpc_histograms: false,
-            streams_max: 16_384,
+            streams_max: HttpConfig::STREAMS_MAX,
             keepalive_interval: None,
             keepalive_timeout: Duration::from_secs(20),
             request_bytes_max: HttpConfig::DEFAULT_REQUEST_BYTES,

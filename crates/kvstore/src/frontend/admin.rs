@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use raft::node::{Reservation, ReservedRole, SnapshotPoint};
+use tokio::time::sleep;
 
 use super::backup::Backup;
 use super::handle::Handle;
@@ -14,6 +15,9 @@ use crate::service::{
 use crate::store::Store;
 use crate::store::UrlList;
 use crate::wire::request::Consistency;
+
+/// How often a backup that waits for its turn checks whether a download has ended.
+const DOWNLOAD_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 impl Handle {
     /// Reports on the cluster. A stale report needs no leader.
@@ -48,19 +52,25 @@ impl Handle {
         }
     }
 
-    /// Starts the download of a backup. `timeout` does not limit the download itself.
+    /// Starts the download of a backup. It first waits while this server is sending too many
+    /// snapshots. `timeout` limits neither that wait nor the download.
     ///
     /// # Errors
-    /// As for [`call`](Self::call), or this server is already sending too many snapshots.
+    /// As for [`call`](Self::call).
     pub async fn backup(
         &self,
         caller: Caller,
         consistency: Consistency,
         timeout: Duration,
     ) -> Result<Backup, ServiceError> {
-        let state = self.store(caller, consistency, timeout).await?;
-        let permit = self.snapshot_downloads().try_acquire();
-        Backup::start(state, permit.ok_or_else(too_many_downloads)?).await
+        // A call that waits holds no state, so that it keeps no earlier revisions in memory.
+        let permit = loop {
+            match self.snapshot_downloads().try_acquire() {
+                Some(permit) => break permit,
+                None => sleep(DOWNLOAD_POLL_INTERVAL).await,
+            }
+        };
+        Backup::start(self.store(caller, consistency, timeout).await?, permit).await
     }
 
     /// Reserves a place for a new member under a random number, and records `urls` for it.

@@ -19,8 +19,9 @@ const COST: u32 = AuthConfig::COST_DEFAULT;
 /// A hash with a higher cost occupies a thread for seconds, or even days.
 const QUICK_COST_MAX: u32 = 14;
 
-/// The number of passwords that may wait for a thread.
-const WAITING_MAX: u32 = 1024;
+/// The number of passwords that may wait for a thread. After a restart, all clients log in at once,
+/// and most of them only wait for the first check of a password that they share.
+const WAITING_MAX: u32 = 65_536;
 
 /// The cache is emptied at this size. Only deleted users and old passwords let it grow so far.
 const CACHED_MAX: usize = 16_384;

@@ -6,6 +6,7 @@ use std::time::Duration;
 use tokio::sync::{Notify, oneshot};
 
 use crate::activity::timestamp;
+use crate::memory_limit;
 use crate::metrics::RequestType;
 use crate::service::{
     Admin, Operation, PENDING_BYTES_MAX, Request, Requester, Response, ServiceError,
@@ -98,8 +99,9 @@ impl SubmissionQueue {
         if state.is_closed {
             return Err(ServiceError::shutting_down());
         }
-        if state.bytes + bytes > PENDING_BYTES_MAX {
-            return Err(ServiceError::overloaded(state.bytes, PENDING_BYTES_MAX));
+        let bytes_max = PENDING_BYTES_MAX * memory_limit::scale();
+        if state.bytes + bytes > bytes_max {
+            return Err(ServiceError::overloaded(state.bytes, bytes_max));
         }
         state.bytes += bytes;
         state.submissions.push(submission);

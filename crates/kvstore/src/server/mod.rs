@@ -235,7 +235,7 @@ fn start_workers(
         limits: settings.config.limits.command,
         nonce: getrandom::u64()?,
         compression: Compression::IfWorthwhile,
-        admission: AdmissionLimits::default(),
+        admission: AdmissionLimits::scaled(crate::memory_limit::scale()),
     });
     service.advertise(settings.attributes());
     let timer = LoopTimer::new(wake);

@@ -16,7 +16,7 @@ use super::request::{Access, Admin, Operation, Request, Requester, Routing};
 use super::response::{Response, ResponseBody};
 use super::stage::{Hold, Stage};
 use super::state::Service;
-use super::table::{Key, Origin, PENDING_BYTES_MAX};
+use super::table::{Key, Origin};
 use super::{admin, authorize, lease, members};
 use crate::store::{FeatureLevel, Revision, Store};
 
@@ -64,8 +64,9 @@ impl<R: Requester> Service<R> {
     #[inline]
     pub(super) fn check_memory(&self, key: Key) -> Result<(), ServiceError> {
         let (pending, bytes) = (&self.table[key], self.table.queues().bytes);
-        match bytes > PENDING_BYTES_MAX && pending.request.operation.access() != Access::Local {
-            true => Err(ServiceError::overloaded(bytes - pending.bytes(), PENDING_BYTES_MAX)),
+        let bytes_max = self.options.admission.pending_bytes_max();
+        match bytes > bytes_max && pending.request.operation.access() != Access::Local {
+            true => Err(ServiceError::overloaded(bytes - pending.bytes(), bytes_max)),
             false => Ok(()),
         }
     }

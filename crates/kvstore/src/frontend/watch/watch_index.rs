@@ -7,10 +7,11 @@ use slab::Slab;
 use super::index::KeyIndex;
 use super::message::WatchId;
 use super::stream_watch::watch_bytes;
+use crate::memory_limit;
 use crate::store::WatchReader;
 use crate::store::watch::WatchFilter;
 
-/// The memory that the watches of one worker, and those of one stream, may use.
+/// The memory that the watches of one worker, and those of one stream, may use before scaling.
 const WATCHES_BYTES_MAX: u64 = 256 << 20;
 const STREAM_BYTES_MAX: u64 = 64 << 20;
 
@@ -57,8 +58,9 @@ impl WatchIndex {
 
     /// Whether a stream may add a watch that takes it to this size.
     pub(super) fn has_room_for_stream_of(&self, bytes: u64) -> bool {
+        let scale = memory_limit::scale();
         let reserved = if bytes <= SMALL_STREAM_BYTES { 0 } else { WATCHES_BYTES_MAX / 4 };
-        bytes <= STREAM_BYTES_MAX && self.bytes + reserved < WATCHES_BYTES_MAX
+        bytes <= scale * STREAM_BYTES_MAX && self.bytes < scale * (WATCHES_BYTES_MAX - reserved)
     }
 
     pub(super) fn insert(&mut self, filter: &WatchFilter, owner: Owner) -> usize {

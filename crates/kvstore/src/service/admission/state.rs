@@ -6,7 +6,10 @@ use std::time::Duration;
 use super::backlog::Backlog;
 use super::fair_queue::FairQueue;
 use super::window::Window;
-use crate::service::table::Key;
+use crate::service::table::{Key, PENDING_BYTES_MAX};
+
+/// The memory of the writes that wait, before scaling.
+const QUEUED_BYTES_MAX: u64 = 144 << 20;
 
 /// The limits of admission control.
 #[derive(Clone, Debug)]
@@ -17,11 +20,25 @@ pub struct AdmissionLimits {
     pub queued_bytes_max: u64,
 }
 
+impl AdmissionLimits {
+    /// The limits of a server that has `scale` times the least memory for requests.
+    #[must_use]
+    pub fn scaled(scale: u64) -> AdmissionLimits {
+        // Raft refuses any client at 64 MiB of uncommitted entries, and the front ends do at three
+        // quarters of their memory for requests.
+        let queued_bytes_max = scale * QUEUED_BYTES_MAX;
+        AdmissionLimits { window_bytes: 1 << 20..=32 << 20, queued_bytes_max }
+    }
+
+    /// The memory for all requests in the service, which grows with that for the waiting writes.
+    pub(in crate::service) fn pending_bytes_max(&self) -> u64 {
+        PENDING_BYTES_MAX * (self.queued_bytes_max / QUEUED_BYTES_MAX).max(1)
+    }
+}
+
 impl Default for AdmissionLimits {
     fn default() -> AdmissionLimits {
-        // Raft refuses any client at 64 MiB of uncommitted entries, and the front ends do at
-        // 192 MiB of requests.
-        AdmissionLimits { window_bytes: 1 << 20..=32 << 20, queued_bytes_max: 144 << 20 }
+        AdmissionLimits::scaled(1)
     }
 }
 
