@@ -7,7 +7,7 @@ use std::os::unix::fs::{PermissionsExt, symlink};
 use std::os::unix::net::UnixDatagram;
 
 use serde_json::{Value, json};
-use verify::cluster::free_addresses;
+use verify::cluster::{eventually, free_addresses};
 use verify::pki::{self, Ca};
 
 use super::machine::{LIMIT, Machine, Member, gateway, member, member_with_tls};
@@ -17,7 +17,7 @@ fn a_cluster_bootstraps_grows_and_restarts_with_stale_flags() {
     let machine = Machine::new();
     // Neither of these may affect the servers.
     fs::write(machine.path().join("kv.toml"), "not a configuration").unwrap();
-    let environment = "KVCTL_DATA=elsewhere KVCTL_CONFIG=missing ETCD_SERVICE_HOST=secret";
+    let environment = "KVCTL_DATA=elsewhere ETCD_SERVICE_HOST=secret";
     let names = ["a", "b"].map(|last| format!("a-name-that-is-longer-than-any-server-id-{last}"));
     let [(peer_a, a), (peer_b, b)] = names.each_ref().map(|name| member(name));
     let list = format!("{}=http://{peer_a},{}=http://{peer_b}", names[0], names[1]);
@@ -68,6 +68,37 @@ fn a_cluster_bootstraps_grows_and_restarts_with_stale_flags() {
         let get = machine.kvctl(&format!("-e {peer_c} --timeout 60s get key")).expect_code(0);
         assert_eq!(get.stdout.trim(), "value");
     }
+}
+
+#[test]
+fn own_settings_come_from_a_file_and_from_variables() {
+    let (machine, (_, flags)) = (Machine::new(), member("default"));
+    let write = |text: &str| fs::write(machine.path().join("etc/own.toml"), text).unwrap();
+    fs::create_dir(machine.path().join("etc")).unwrap();
+    write("[limits]\ncache = '1GiB'\nconnections = 50\n[audit]\nfile = '{id}.log'");
+    let variables = "KVCTL_CONFIG=etc/own.toml KVCTL_LIMITS_CONNECTIONS=70 KVCTL_LIMITS_CAHCE=1";
+    let line = format!("{variables} {flags}");
+    let print = |extra: &str| machine.etcd(&format!("{line} {extra} --print-config"));
+    assert!(print("").expect_code(0).stdout.contains("cache = '1GiB'"));
+    let server = machine.start(&line).ready();
+    assert!(gateway(&flags).get("/metrics").1.contains("kvctl_client_connections_max 70\n"));
+    assert!(server.has_logged("KVCTL_LIMITS_CAHCE is not a setting"));
+    let audit_log = machine.path().join("etc/default.log");
+    gateway(&flags).call("/v3/kv/put", &json!({ "key": "YQ==" }));
+    eventually("the audit log", LIMIT, || audit_log.exists().then_some(()));
+    server.stop();
+
+    for (text, expected) in [
+        ("[limits]\nquota = '1GiB'", "own.toml:2: limits.quota conflicts with --quota-backend"),
+        ("\n[limits]\ncache = 'much'", "own.toml:3: \"cache\" in limits cannot be \"much\""),
+        ("[limits]\ncahce = 1", "own.toml:2: unknown key"),
+        ("[limits.cache]", "own.toml:1: \"cache\" in limits cannot be a table"),
+        ("[tls]\nca = 'ca.crt'", "own.toml:1: tls comes from etcd's flags"),
+    ] {
+        write(text);
+        print("--quota-backend-bytes=1000000").expect_text(1, expected);
+    }
+    machine.etcd(&format!("KVCTL_CONFIG=missing {flags}")).expect_text(1, "KVCTL_CONFIG: cannot");
 }
 
 #[test]

@@ -9,7 +9,8 @@ Usage: kvctl etcd [FLAGS]
        etcd [FLAGS]            through a link to kvctl that is named etcd
 
 Each flag can also be set as a variable, such as ETCD_DATA_DIR for --data-dir. With --config-file,
-other flags and variables are not used. See ETCD_FLAGS.md in the manual.
+other flags and variables are not used. kvctl's own settings come from the file in KVCTL_CONFIG, or
+from variables such as KVCTL_LIMITS_CACHE for `[limits] cache`. See ETCD_FLAGS.md in the manual.
 
 If the data directory is etcd's, the server takes it over once a majority of the members runs kvctl.
 Until then, etcd can be started on it again. See MIGRATION.md in the manual.

@@ -139,8 +139,12 @@ pub(super) fn failure(error: ServeError, translation: &Translation) -> Failure {
     let failure = match &error {
         // The user has written flags, so a place in the configuration would be of no use.
         ServeError::Config(ConfigError::Invalid { place, problem, remedy }) => {
-            let flags = place.key.as_deref().map(|key| document.flags_of_key(key));
-            about(flags.unwrap_or_default(), problem).hint(remedy)
+            let key = place.key.as_deref().unwrap_or_default();
+            let own = settings.own.sources_of_key(key);
+            match own.is_empty() {
+                true => about(document.flags_of_key(key), problem).hint(remedy),
+                false => Failure::usage(format!("{}: {problem}", own.join(", "))).hint(remedy),
+            }
         }
         ServeError::Config(ConfigError::TlsFile { file, problem, .. }) => {
             about(document.flags_of_value(file), &format!("{file}: {problem}"))

@@ -1,8 +1,7 @@
 //! etcd's command line: `kvctl etcd FLAGS`, or kvctl started through a link named `etcd`.
 //!
 //! The server knows nothing of it. This module translates etcd's settings to the text of a
-//! configuration file, and starts the server as `kvctl serve` does. It reads no `kv.toml`, and no
-//! `KVCTL_*` variable except `KVCTL_IO_THREADS`, `KVCTL_HOLD_FEATURE_LEVEL` and `KVCTL_AUDIT_*`.
+//! configuration file, adds kvctl's `own_settings`, and starts the server as `kvctl serve` does.
 //!
 //! 1. `flags` lists every flag as honored, ignored or refused.
 //! 2. `arguments` and `config_file` read the `settings`, and `policy` decides which of them count.
@@ -25,6 +24,7 @@ mod hints;
 mod log;
 mod log_rotation;
 mod original;
+mod own_settings;
 mod policy;
 mod registry;
 mod settings;
@@ -51,6 +51,7 @@ use self::arguments::{Action, Variables};
 use self::cluster::{Start, data_directory};
 use self::directory::Contents;
 use self::hints::Hints;
+use self::own_settings::OwnSettings;
 use self::settings::Settings;
 use self::translation::Translation;
 use crate::args::{self, variables};
@@ -88,10 +89,17 @@ pub(crate) fn run(words: &[OsString]) -> Result<(), Failure> {
     })
 }
 
+/// Completes the flags with the variables and the files.
+fn read_settings(flags: Settings, warnings: &mut Vec<String>) -> Result<Settings, Failure> {
+    let mut settings = policy::effective(flags, &Variables::new(std::env::vars_os()), warnings)?;
+    settings.own = OwnSettings::read(std::env::vars_os(), warnings)?;
+    Ok(settings)
+}
+
 /// The settings that count, after printing the warnings about them.
 fn effective(flags: Settings) -> Result<Settings, Failure> {
     let mut warnings = Vec::new();
-    let settings = policy::effective(flags, &Variables::new(std::env::vars_os()), &mut warnings)?;
+    let settings = read_settings(flags, &mut warnings)?;
     print_warnings(&warnings);
     Ok(settings)
 }
@@ -106,7 +114,7 @@ fn print_warnings(warnings: &[String]) {
 fn print_config(flags: Settings) -> Result<(), Failure> {
     level_hold()?;
     let mut warnings = Vec::new();
-    let settings = policy::effective(flags, &Variables::new(std::env::vars_os()), &mut warnings)?;
+    let settings = read_settings(flags, &mut warnings)?;
     let contents = directory::contents(&data_directory(&settings)).unwrap_or_else(|error| {
         warnings.push(format!("the cluster's name and members are those of the flags: {error}"));
         Contents::Nothing
@@ -127,8 +135,7 @@ fn print_config(flags: Settings) -> Result<(), Failure> {
 
 fn start(flags: Settings) -> Result<(), Failure> {
     let mut warnings = Vec::new();
-    let variables = Variables::new(std::env::vars_os());
-    let settings = policy::effective(flags.clone(), &variables, &mut warnings)?;
+    let settings = read_settings(flags.clone(), &mut warnings)?;
     let level_hold = level_hold()?;
     let takeover::Outcome::Serve(takeover) = takeover::run(&settings)? else { return Ok(()) };
     let (data, failed) = (data_directory(&settings), |it| hints::directory_failure(it, &settings));

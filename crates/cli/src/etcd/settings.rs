@@ -6,6 +6,7 @@ use std::fmt::Display;
 use kvstore::config::{HttpUrl, Url};
 
 use super::flags::Flag;
+use super::own_settings::OwnSettings;
 use super::values::Value;
 use crate::failure::Failure;
 
@@ -18,9 +19,12 @@ pub(super) struct Setting {
     pub(super) source: String,
 }
 
-/// The settings by the names of their flags.
+/// Everything that the user has set.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Settings(BTreeMap<&'static str, Setting>);
+pub(super) struct Settings {
+    by_flag: BTreeMap<&'static str, Setting>,
+    pub(super) own: OwnSettings,
+}
 
 impl Setting {
     pub(super) fn parse(flag: Flag, text: &str, source: String) -> Result<Setting, Failure> {
@@ -43,16 +47,16 @@ impl Setting {
 impl Settings {
     /// Adds a setting, and returns the one that it replaces.
     pub(super) fn insert(&mut self, setting: Setting) -> Option<Setting> {
-        self.0.insert(setting.flag.name, setting)
+        self.by_flag.insert(setting.flag.name, setting)
     }
 
     pub(super) fn iter(&self) -> impl Iterator<Item = &Setting> {
-        self.0.values()
+        self.by_flag.values()
     }
 
     pub(super) fn get(&self, name: &str) -> Option<&Setting> {
         debug_assert!(super::flags::find(name).is_some(), "{name} is not a flag");
-        self.0.get(name)
+        self.by_flag.get(name)
     }
 
     /// Whether the flag was given, and is neither empty nor false.

@@ -16,6 +16,7 @@ use super::arguments::{self, Variables};
 use super::directory::{Contents, Membership};
 use super::flags::{self, Group, Kind, Treatment};
 use super::hints::{self, Hints};
+use super::own_settings::{self, OwnSettings};
 use super::settings::Settings;
 use super::translation::Translation;
 use super::values::Value;
@@ -412,5 +413,48 @@ fn the_manual_has_the_tables_of_flags() {
     match std::env::var_os("UPDATE_DOCS") {
         Some(_) => std::fs::write(&path, page).unwrap(),
         None => assert!(page == file, "docs/reference/ETCD_FLAGS.md is out of date; run: {UPDATE}"),
+    }
+}
+
+fn with_own(flags: &str, variables: &[(&str, &str)]) -> Result<Translation, Failure> {
+    let mut settings = parse(&Vec::from_iter(flags.split_whitespace()))?;
+    let variables = variables.iter().map(|(name, value)| (name.into(), value.into()));
+    settings.own = OwnSettings::read(variables, &mut Vec::new())?;
+    Ok(translate(settings)?.0)
+}
+
+#[test]
+fn own_settings_replace_defaults_but_no_flag() {
+    let variables = [
+        ("KVCTL_LIMITS_QUOTA", "8GiB"),
+        ("KVCTL_LIMITS_CONNECTIONS", "77"),
+        ("KVCTL_WAL_DISK", "thread"),
+        ("KVCTL_HTTP_ALLOWED_HOSTS", "a, b"),
+        ("KVCTL_HTTP_JSON_APIS", "false"),
+    ];
+    let config = with_own("--auto-compaction-retention=1", &variables).unwrap().configuration();
+    let config = config.unwrap();
+    assert_eq!((config.history.quota_bytes, config.history.bytes_max), (Some(8 << 30), 8 << 30));
+    assert_eq!((config.limits.connections_max, config.http.json_apis), (Some(77), false));
+    assert_eq!(config.http.allowed_hosts, ["a", "b"]);
+
+    for (flags, variable, value, expected) in [
+        ("--quota-backend-bytes=0", "KVCTL_LIMITS_QUOTA", "1GiB", "with --quota-backend-bytes"),
+        ("--unsafe-no-fsync=false", "KVCTL_RAFT_FSYNC", "unsafe-never", "with --unsafe-no-fsync"),
+        ("--corrupt-check-time=1m", "KVCTL_NODE_COMPARE_EVERY", "1s", "follows from etcd's flags"),
+        ("", "KVCTL_WAL_DIR", "wal", "use --wal-dir"),
+        ("", "KVCTL_LIMITS_CACHE", "1\n[tls]", "\"cache\" in limits cannot be"),
+    ] {
+        let error = with_own(flags, &[(variable, value)]).unwrap_err().to_string();
+        assert!(error.contains(variable) && error.contains(expected), "{error}");
+    }
+}
+
+#[test]
+fn the_flags_of_own_settings_exist() {
+    let settings = kvstore::config::Config::default().settings(None);
+    for (name, flags) in own_settings::FLAGS {
+        assert!(settings.iter().any(|it| it.name == name), "{name}");
+        assert!(flags.iter().all(|flag| flags::find(flag).is_some()), "{flags:?}");
     }
 }

@@ -14,7 +14,7 @@ use super::settings::Settings;
 use super::tls;
 use super::tuning::Tuning;
 use super::urls::{ClientUrls, PeerListeners};
-use crate::args::{ServeArgs, variables};
+use crate::args::ServeArgs;
 use crate::failure::Failure;
 use crate::quote::quoted;
 
@@ -80,9 +80,9 @@ impl Translation {
             document.set_from("wal-dir", "dir", directory);
         }
         Tuning { settings: &settings, document: &mut document, warnings }.write()?;
-        write_audit(&mut document, &cluster.id);
         let has_tls =
             tls::write(&settings, (clients.flag_with_tls(), &peers), &mut document, warnings)?;
+        settings.own.add_to(&mut document, &settings, &cluster.id)?;
         let args = ServeArgs {
             id: cluster.id.clone(),
             data: Some(data.clone()),
@@ -103,7 +103,7 @@ impl Translation {
 
     /// Parses the configuration with the code that reads a file for `kvctl serve`.
     pub(super) fn configuration(&self) -> Result<Config, ConfigError> {
-        let mut config = Config::from_text(LABEL, self.document.text())?;
+        let mut config = Config::from_text(LABEL, &self.document.text())?;
         if self.cluster.start == Start::Join {
             // Like `kvctl serve --join` without a file, the server then accepts any cluster name.
             config.source = Source::Default;
@@ -145,17 +145,5 @@ fn warn_of_unused(settings: &Settings, cluster: &Cluster, warnings: &mut Vec<Str
             cluster.name
         );
         warnings.push(settings.about("initial-cluster-token", problem));
-    }
-}
-
-/// etcd has no audit log, and would refuse a flag for one.
-fn write_audit(document: &mut Document, id: &str) {
-    let variable = |name| Some(variables::set(name)?.to_string_lossy().into_owned());
-    let Some(file) = variable("KVCTL_AUDIT_FILE") else { return };
-    document.table("[audit]");
-    document.set("file", file.replace("{id}", id).as_str());
-    variable("KVCTL_AUDIT_SIZE").into_iter().for_each(|size| document.set("size", size.as_str()));
-    if let Some(prefixes) = variable("KVCTL_AUDIT_READ_PREFIXES") {
-        document.set("read_prefixes", Vec::from_iter(prefixes.split(',').map(String::from)));
     }
 }

@@ -77,6 +77,8 @@ pub use http::{HttpAddress, HttpConfig, HttpUrl, Scheme, TracingConfig, parse_en
 pub use node::NodeOptions;
 pub use outdated::Outdated;
 pub use read::keys;
+#[doc(hidden)]
+pub use read::partial::{Entry, plain_tables, read_entries};
 pub use read::{check_cluster_name, closest};
 pub use tls::{
     AllowedNames, CIPHER_SUITES, KeyPairPaths, PathTemplate, PeerPolicy, TlsConfig, TlsMode,

@@ -6,6 +6,7 @@ mod auth;
 mod history;
 mod http;
 mod lines;
+pub(super) mod partial;
 mod servers;
 mod tls;
 
@@ -163,8 +164,8 @@ pub(super) fn generated_config(label: &str, text: &str) -> Result<Config, Config
     document(File { path: Path::new(label), text, is_generated: true })
 }
 
-fn document(file: File<'_>) -> Result<Config, ConfigError> {
-    let document = DeTable::parse(file.text).map_err(|error| {
+fn parse(file: File<'_>) -> Result<Spanned<DeTable<'_>>, ConfigError> {
+    DeTable::parse(file.text).map_err(|error| {
         if let Some((problem, remedy)) = find_copied(file.line(error.span())) {
             return file.error(error.span(), problem, remedy);
         }
@@ -174,7 +175,11 @@ fn document(file: File<'_>) -> Result<Config, ConfigError> {
         }
         let problem = error.message().lines().collect::<Vec<_>>().join(", ");
         file.error(error.span(), problem, "the file must be valid TOML; see https://toml.io")
-    })?;
+    })
+}
+
+fn document(file: File<'_>) -> Result<Config, ConfigError> {
+    let document = parse(file)?;
     let root = Table::new(file, "the file", document.get_ref(), &ROOT_KEYS)?;
     let cluster = root.name("cluster", CLUSTER_NAME_BYTES_MAX)?.ok_or_else(|| {
         file.error(None, "the cluster has no name", "begin the file with: cluster = \"demo\"")
