@@ -2,6 +2,7 @@
 
 use std::rc::Rc;
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use http::header::{ALLOW, AUTHORIZATION, CONTENT_TYPE, LOCATION};
@@ -9,7 +10,10 @@ use http::request::Parts;
 use http::{HeaderName, HeaderValue, Method, Request, Response, StatusCode, Uri};
 use kvstore::frontend::LOCAL_CLIENTS_ONLY;
 use kvstore::server::TAKEOVER_PATH;
+use kvstore::service::Caller;
+use kvstore::store::prefix_quota::QuotaStatus;
 use percent_encoding::percent_decode_str;
+use tokio::time::timeout;
 
 use crate::body::{RequestBody, ResponseBody, text};
 use crate::browser::{self, BrowserRules, Channel, may_be_from_page};
@@ -20,6 +24,9 @@ use crate::rpc::{Call, Encoding, Routes, Worker};
 use crate::{gateway, rest, ui};
 
 const CLUSTER_ID: HeaderName = HeaderName::from_static("x-etcd-cluster-id");
+
+/// How long a scrape waits for a login, and then for the quotas, before it omits their metrics.
+const QUOTAS_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Everything that is needed to serve requests. Each connection has a copy with its own handle.
 #[derive(Clone)]
@@ -41,16 +48,17 @@ impl Router {
         self.needs_auth && !self.worker.handle.state().is_auth_enabled
     }
 
+    /// While auth is disabled, any credentials pass.
+    fn has_login(&self, head: &Parts) -> bool {
+        head.headers.contains_key(AUTHORIZATION) && self.worker.handle.state().is_auth_enabled
+    }
+
     /// Applies the rules for browsers. On a network, proxies and monitors use names of their own,
     /// so the `Host` is checked only where a page could otherwise reach keys.
     fn admit(&self, head: &Parts, channel: Channel) -> Result<(), (StatusCode, String)> {
-        // While auth is disabled, any credentials pass.
-        let has_login = || {
-            head.headers.contains_key(AUTHORIZATION) && self.worker.handle.state().is_auth_enabled
-        };
         let path = head.uri.path();
         if channel == Channel::Network
-            && (rest::serves(path) && !has_login()
+            && (rest::serves(path) && !self.has_login(head)
                 || gateway::serves(path) && may_be_from_page(head))
         {
             self.browser.check_host(head)?;
@@ -129,7 +137,7 @@ impl Router {
             let is_read = head.method == Method::GET || head.method == Method::HEAD;
             return if is_read { file.map(ResponseBody::Whole) } else { allow_only("GET, HEAD") };
         }
-        self.serve_public(&head).await
+        self.serve_public(&head, channel).await
     }
 
     /// Serves the two paths that etcd's peer port has for other programs, and that of a takeover.
@@ -168,7 +176,7 @@ impl Router {
     }
 
     /// Serves the paths that need no login.
-    async fn serve_public(&self, head: &Parts) -> Response<ResponseBody> {
+    async fn serve_public(&self, head: &Parts, channel: Channel) -> Response<ResponseBody> {
         let Some(path) = PublicPath::parse(head.uri.path()) else {
             return text(StatusCode::NOT_FOUND, "404 page not found\n");
         };
@@ -188,7 +196,11 @@ impl Router {
             }
             PublicPath::Health => health::report(&call, &counts.health, query).await,
             PublicPath::Probe(probe) => probe.run(call.handle(), &counts.health, query).await,
-            PublicPath::Metrics => match self.scrape(&call).await.and_then(metrics::render) {
+            PublicPath::Metrics => match self
+                .scrape(&call, head, channel)
+                .await
+                .and_then(metrics::render)
+            {
                 Some(metrics) => {
                     // A client that does not read it must not hold uncounted memory.
                     let Ok(memory) = self.worker.shared.responses.reserve(metrics.capacity())
@@ -207,16 +219,48 @@ impl Router {
     }
 
     /// Collects the metrics, or returns `None` if the event loop does not respond.
-    async fn scrape(&self, call: &Call) -> Option<Scrape> {
+    async fn scrape(&self, call: &Call, head: &Parts, channel: Channel) -> Option<Scrape> {
         let server = metrics::of_server(call.handle()).await?;
+        let quotas = match server.has_prefix_quotas {
+            true => Box::pin(self.visible_quotas(call, head, channel)).await,
+            false => None,
+        };
         // A scrape needs no login, so many of them must not delay heartbeats.
         call.take_turn().await;
         Some(Scrape {
             server,
             requests: self.worker.shared.counts.clone(),
             watches: call.handle().watch_metrics(),
+            quotas: quotas.unwrap_or_default(),
             has_grpc_histograms: call.settings().grpc_histograms,
         })
+    }
+
+    /// A prefix is a part of keys. Unless the operator has published them, a scrape gets only the
+    /// quotas of the prefixes that the same request could read through the REST API.
+    async fn visible_quotas(
+        &self,
+        call: &Call,
+        head: &Parts,
+        channel: Channel,
+    ) -> Option<Vec<QuotaStatus>> {
+        if call.settings().public_quota_metrics {
+            return call.handle().local_quotas(Caller::Server, QUOTAS_TIMEOUT).await.ok();
+        }
+        if channel == Channel::MetricsOnly || self.awaits_auth() {
+            return None;
+        }
+        if channel == Channel::Network && !self.has_login(head) {
+            self.browser.check_host(head).ok()?;
+        }
+        self.browser.check(head, channel).ok()?;
+        let caller =
+            timeout(QUOTAS_TIMEOUT, rest::caller(&self.worker, head.clone())).await.ok()??;
+        // An ordinary scrape must not appear in the audit log as a denied request.
+        if caller == Caller::Anonymous && call.handle().state().is_auth_enabled {
+            return None;
+        }
+        call.handle().local_quotas(caller, QUOTAS_TIMEOUT).await.ok()
     }
 }
 

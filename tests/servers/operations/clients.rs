@@ -23,7 +23,7 @@ fn with_quotas(servers: u16, extra: &str) -> Cluster {
 }
 
 /// The user `ana` may read and write `app/`.
-fn enable_auth(cluster: &Cluster) {
+pub(super) fn enable_auth(cluster: &Cluster) {
     let setup = "kvctl user add root:root-secret && kvctl user grant-role root root && \
                  kvctl role add app && kvctl user add ana:ana-secret && \
                  kvctl role grant-permission app readwrite --prefix app/ && \

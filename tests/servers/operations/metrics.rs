@@ -71,6 +71,52 @@ fn grpc(gateway: Gateway, method: &str) -> Option<u16> {
     })
 }
 
+/// The command fails until the feature level has risen.
+fn set_quota(cluster: &Cluster, command: &str) {
+    eventually("the quota to be set", LIMIT, || {
+        (cluster.sh(command).code == Some(0)).then_some(())
+    });
+}
+
+#[test]
+fn a_scrape_shows_the_quotas_that_its_client_may_read() {
+    let mut cluster = with_listeners(1, "[http]\ncors = ['*']");
+    cluster.start_all();
+    let (server, gateway) = (cluster.server("s1"), Gateway::of(cluster.server("s1")));
+    set_quota(&cluster, "kvctl quota set app/ --bytes 1KiB --keys 5");
+    let odd = r#"kvctl quota set "$(printf 'é"} 1\n\\:no_suffix_total')" --keys 7"#;
+    cluster.sh(&format!("{odd} && kvctl set app/a 123")).expect_code(0);
+    let series = |gateway: Gateway, headers: &str| {
+        let (status, text) = gateway.send("GET", "/metrics", headers, "").finish();
+        assert!(status == 200 && text.contains("kvctl_prefix_quota_used_percent 20"), "{text}");
+        Vec::from_iter(text.lines().filter(|it| it.contains("{prefix=")).map(str::to_owned))
+    };
+    let all = [
+        r#"kvctl_prefix_bytes{prefix="app/"} 8"#,
+        r#"kvctl_prefix_bytes{prefix="é\"} 1\\n\\\\:no_suffix_total"} 0"#,
+        r#"kvctl_prefix_keys{prefix="app/"} 1"#,
+        r#"kvctl_prefix_keys{prefix="é\"} 1\\n\\\\:no_suffix_total"} 0"#,
+        r#"kvctl_prefix_quota_bytes{prefix="app/"} 1024"#,
+        r#"kvctl_prefix_quota_keys{prefix="app/"} 5"#,
+        r#"kvctl_prefix_quota_keys{prefix="é\"} 1\\n\\\\:no_suffix_total"} 7"#,
+    ];
+    assert_eq!(series(gateway, ""), all);
+    assert_eq!(series(gateway, "Origin: http://other.example\r\n"), [""; 0]);
+    assert_eq!(series(probed(server), ""), [""; 0]);
+
+    super::clients::enable_auth(&cluster);
+    let login = |login: &str| format!("Authorization: Basic {}\r\n", base64(login));
+    // A login on a busy machine can take longer than a scrape waits.
+    let expect = |user: &str, expected: &[&str]| {
+        eventually(user, LIMIT, || (series(gateway, &login(user)) == expected).then_some(()));
+    };
+    expect("root:root-secret", &all);
+    expect("ana:ana-secret", &[all[0], all[2], all[4], all[5]]);
+    assert_eq!(series(gateway, &login("root:wrong")), [""; 0]);
+    assert_eq!(series(gateway, ""), [""; 0]);
+    assert_eq!(series(probed(server), &login("root:root-secret")), [""; 0]);
+}
+
 #[test]
 fn a_server_without_a_quorum_is_live_but_not_ready() {
     let mut cluster = with_listeners(3, "");
@@ -109,7 +155,8 @@ fn a_server_without_a_quorum_is_live_but_not_ready() {
 
 #[test]
 fn metrics_follow_the_cluster_and_match_the_manual() {
-    let mut cluster = with_listeners(3, "[http]\ngrpc_histograms = true");
+    let mut cluster =
+        with_listeners(3, "[http]\ngrpc_histograms = true\npublic_quota_metrics = true");
     cluster.start_all();
     cluster.servers().iter().for_each(|server| Gateway::of(server).wait_until_healthy());
     let (follower, key) = (cluster.follower(), "private-key-name");
@@ -157,6 +204,7 @@ fn metrics_follow_the_cluster_and_match_the_manual() {
     assert_eq!(grpc(Gateway::of(leader), "KV/Range"), Some(200));
     assert_eq!(grpc(Gateway::of(leader), "Cluster/MemberPromote"), Some(200));
     wait_for(leader, "/livez", 200);
+    set_quota(&cluster, "kvctl quota set q/ --keys 1 --bytes 1");
     let text = wait_for(leader, "/metrics", 200);
     assert!(!text.contains(key) && !text.contains(leader.data().to_str().unwrap()));
     let types = text.lines().filter_map(|line| line.strip_prefix("# TYPE ")?.split(' ').next());

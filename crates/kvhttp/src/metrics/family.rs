@@ -14,7 +14,15 @@ pub(super) type Labels = Vec<(&'static str, String)>;
 pub(super) const NO_SUFFIX: &str = ":no_suffix";
 
 pub(super) fn remove_marked_suffixes(text: &str) -> String {
-    text.replace(&format!("{NO_SUFFIX}_total"), "")
+    let (marker, mut result) = (format!("{NO_SUFFIX}_total"), String::with_capacity(text.len()));
+    for line in text.split_inclusive('\n') {
+        // A label may contain any text, and follows the name.
+        match line.split_once(&marker).filter(|(name, _)| !name.contains('{')) {
+            Some((name, rest)) => result.extend([name, rest]),
+            None => result.push_str(line),
+        }
+    }
+    result
 }
 
 /// The value of one series.

@@ -6,6 +6,7 @@ mod family;
 mod health;
 mod peers;
 mod process;
+mod quotas;
 mod server;
 mod store;
 
@@ -16,6 +17,7 @@ use std::time::Duration;
 use kvstore::frontend::Handle;
 use kvstore::metrics::{ServerMetrics, WatchMetrics};
 use kvstore::service::{Admin, Caller, Inspection, Report, ResponseBody};
+use kvstore::store::prefix_quota::QuotaStatus;
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{DescriptorEncoder, prometheus_text};
 use prometheus_client::registry::Registry;
@@ -35,6 +37,8 @@ pub(crate) struct Scrape {
     pub(crate) server: Box<ServerMetrics>,
     pub(crate) requests: Arc<RequestCounts>,
     pub(crate) watches: WatchMetrics,
+    /// The quotas that the client may see.
+    pub(crate) quotas: Vec<QuotaStatus>,
     pub(crate) has_grpc_histograms: bool,
 }
 
@@ -61,6 +65,7 @@ impl Collector for Scrape {
         server::encode(out, &self.server)?;
         peers::encode(out, &self.server)?;
         store::encode(out, &self.server, self.watches)?;
+        quotas::encode(out, &self.quotas)?;
         self.requests.encode(out)?;
         if self.has_grpc_histograms {
             self.requests.encode_histograms(out)?;

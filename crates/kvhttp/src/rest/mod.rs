@@ -46,6 +46,7 @@ use bytes::Bytes;
 use http::header::{ALLOW, CACHE_CONTROL, WWW_AUTHENTICATE, X_CONTENT_TYPE_OPTIONS};
 use http::request::Parts;
 use http::{HeaderValue, Method, Response, StatusCode};
+use kvstore::service::Caller;
 use tokio::task::spawn_local;
 
 use self::context::{Context, REQUEST_BYTES};
@@ -59,6 +60,12 @@ use crate::rpc::Worker;
 
 pub(crate) fn serves(path: &str) -> bool {
     path == "/v1" || path.starts_with("/v1/")
+}
+
+/// Identifies the caller of another request as the REST API would.
+pub(crate) async fn caller(worker: &Rc<Worker>, head: Parts) -> Option<Caller> {
+    let context = Context::new(worker, head, url::Query::parse("", &[]).ok()?).await.ok()?;
+    Some(context.call.caller())
 }
 
 /// Serves a request. `admitted` is the verdict of the rules for browsers.

@@ -43,6 +43,7 @@ impl Config {
         settings.add_list("http.cors", &self.http.cors);
         settings.add("http.json_apis", self.http.json_apis);
         settings.add("http.grpc_histograms", self.http.grpc_histograms);
+        settings.add("http.public_quota_metrics", self.http.public_quota_metrics);
         settings.add_optional("http.keepalive_interval", self.http.keepalive_interval.map(Time));
         settings.add("http.keepalive_timeout", Time(self.http.keepalive_timeout));
         settings.add("http.request_size", Size(self.http.request_bytes_max as u64));

@@ -28,6 +28,8 @@ pub struct HttpConfig {
     pub watch_progress: Duration,
     /// Whether the metrics include the duration of the calls of each gRPC method.
     pub grpc_histograms: bool,
+    /// Whether every scrape gets the metrics of all prefix quotas, whose labels contain keys.
+    pub public_quota_metrics: bool,
     /// Host names that the `Host` and `Origin` headers may name, in lower case. `*` allows any
     /// `Host`.
     pub allowed_hosts: Vec<String>,
@@ -203,6 +205,7 @@ impl Default for HttpConfig {
             cors: Vec::new(),
             json_apis: true,
             grpc_histograms: false,
+            public_quota_metrics: false,
             streams_max: HttpConfig::STREAMS_MAX,
             keepalive_interval: None,
             keepalive_timeout: Duration::from_secs(20),

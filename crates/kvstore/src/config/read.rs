@@ -57,7 +57,7 @@ const RAFT_KEYS: [&str; 5] = ["heartbeat", "election", "snapshot_every", "snapsh
 const WAL_KEYS: [&str; 3] = ["segment", "disk", "dir"];
 const HISTORY_KEYS: [&str; 6] =
     ["compaction", "age", "size", "revisions", "revisions_delay", "grace"];
-const HTTP_KEYS: [&str; 15] = [
+const HTTP_KEYS: [&str; 16] = [
     "trace_collector",
     "traces_per_million",
     "trace_service",
@@ -70,6 +70,7 @@ const HTTP_KEYS: [&str; 15] = [
     "keepalive_interval",
     "keepalive_timeout",
     "grpc_histograms",
+    "public_quota_metrics",
     "streams",
     "request_size",
     "txn_ops",

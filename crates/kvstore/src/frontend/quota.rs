@@ -6,11 +6,32 @@ use super::handle::Handle;
 use crate::service::{Caller, Effect, ErrorKind, Scope, ServiceError};
 use crate::store::auth::Need;
 use crate::store::prefix_quota::{QUOTAS_MAX, QuotaChange, QuotaStatus};
-use crate::store::{Extension, FeatureLevel, Keys};
+use crate::store::{Extension, FeatureLevel, Keys, View};
 use crate::wire::Consistency;
 use crate::wire::quota::QuotaReport;
 
+fn readable_quotas(view: &View, caller: &Caller) -> Vec<QuotaStatus> {
+    let may_read = |it: &&QuotaStatus| {
+        view.authorize(caller, Need::Read(&[Keys::Prefix(it.quota.prefix.clone())])).is_ok()
+    };
+    view.quotas().iter().filter(may_read).cloned().collect()
+}
+
 impl Handle {
+    /// The quotas that the caller may read, from this server's own store. It needs no leader.
+    ///
+    /// # Errors
+    /// As for [`read`](Self::read).
+    pub async fn local_quotas(
+        &self,
+        caller: Caller,
+        timeout: Duration,
+    ) -> Result<Vec<QuotaStatus>, ServiceError> {
+        let needs = (Consistency::Stale, FeatureLevel::BASE);
+        let view = self.read(caller.clone(), needs, Scope::AnyUser, timeout).await?;
+        Ok(readable_quotas(&view, &caller))
+    }
+
     /// Makes a change, which needs the role `root`. Returns the quotas that the caller may read.
     ///
     /// # Errors
@@ -26,12 +47,7 @@ impl Handle {
         let list = async |level| {
             let needs = (Consistency::Linearizable, level);
             let view = self.read(caller.clone(), needs, Scope::AnyUser, time_left()).await?;
-            let mut quotas = view.quotas().to_vec();
-            quotas.retain(|it| {
-                let keys = [Keys::Prefix(it.quota.prefix.clone())];
-                view.authorize(&caller, Need::Read(&keys)).is_ok()
-            });
-            Ok::<_, ServiceError>(quotas)
+            Ok::<_, ServiceError>(readable_quotas(&view, &caller))
         };
         let Some(change) = change else { return list(FeatureLevel::BASE).await.map(QuotaReport) };
         // An older leader cannot decode the command, so its error would not name the level.

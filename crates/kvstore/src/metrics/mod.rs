@@ -61,6 +61,8 @@ pub struct ServerMetrics {
     pub lost_audit_lines: u64,
     /// How much of its quota the fullest prefix uses, in percent.
     pub prefix_quota_percent: u64,
+    /// Whether any prefix has a quota.
+    pub has_prefix_quotas: bool,
     /// The log index at which its data was last compared with that of other members.
     pub compared_index: u64,
     /// Whether its data differed then, and did not have the majority.

@@ -16,6 +16,7 @@ pub(super) fn read(http: &Table<'_>) -> Result<HttpConfig, ConfigError> {
     config.keepalive_timeout =
         http.duration("keepalive_timeout")?.unwrap_or(config.keepalive_timeout);
     config.grpc_histograms = http.flag("grpc_histograms")?.unwrap_or(config.grpc_histograms);
+    config.public_quota_metrics = http.flag("public_quota_metrics")?.unwrap_or(false);
     let sizes = HttpConfig::DEFAULT_REQUEST_BYTES as u64..=REQUEST_BYTES_MAX.into();
     let or = |read: Option<u64>, default| read.and_then(|it| it.try_into().ok()).unwrap_or(default);
     config.request_bytes_max = or(http.size("request_size", sizes)?, config.request_bytes_max);

@@ -70,6 +70,7 @@ impl Server {
             queued_writes: self.meter.queued_writes,
             lost_audit_lines: self.recorder.lost_audit_lines(),
             prefix_quota_percent: quotas.iter().map(|it| it.percent_used()).max().unwrap_or(0),
+            has_prefix_quotas: !quotas.is_empty(),
             compared_index: self.local.comparison().map_or(0, |it| it.compared_index()),
             has_mismatch: self.local.node().is_some_and(|node| node.is_quarantined()),
             alarms: self.local.store().map(|it| it.alarms().clone()).unwrap_or_default(),
