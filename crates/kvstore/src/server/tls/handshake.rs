@@ -1,8 +1,10 @@
 //! The TLS handshakes of a server. The event loop moves the bytes. The cryptography of accepted
 //! connections runs in [lanes](super::lanes); that of dials, which this server paces, runs inline.
 
+use std::cell::Cell;
 use std::io::{self, Write};
 use std::net::SocketAddr;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -11,7 +13,7 @@ use rustls::server::{Accepted, AcceptedAlert, Acceptor};
 use rustls::{ClientConfig, ClientConnection, Connection};
 use tokio::io::AsyncReadExt;
 use tokio::net::TcpStream;
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout, timeout_at};
 
 use super::credentials::{Credentials, HTTP1_PROTOCOLS, Purpose};
 use super::peer_names::{PeerCertificate, PeerNames, PeerVerifier};
@@ -25,7 +27,8 @@ use crate::tls::{
 };
 use crate::transport::tls_session::{NonBlocking, TlsSession, tls_error};
 
-/// How long an accepted connection may take for its handshake, including the time in the queue.
+/// How long an accepted connection may wait for the server's hello, including the time in the
+/// queue, and then again how long it may take for the rest of its handshake.
 pub(crate) const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// How long a rejected connection is kept, so that the other side can read the reason.
@@ -91,6 +94,7 @@ impl ServerTls {
         is_offered: impl Fn(&[u8]) -> bool,
     ) -> Result<Established, String> {
         let mut other = Remote::Client;
+        let deadline = Cell::new(Instant::now() + HANDSHAKE_TIMEOUT);
         let handshake = async {
             let hello = read_hello(socket).await?;
             let purpose = purpose_of(&hello, port, &self.credentials());
@@ -110,25 +114,27 @@ impl ServerTls {
                 Arc::make_mut(&mut config).alpn_protocols.retain(|it| is_offered(it));
             }
             let started =
-                lane.run(remote.ip(), move || hello.into_connection(config).map_err(Box::new));
+                lane.begin(remote.ip(), move || hello.into_connection(config).map_err(Box::new));
             let connection = started.await?.map_err(|failed| send_alert(socket, *failed))?;
+            // In a long queue, a turn comes just before the deadline, and its work would be lost.
+            deadline.set(Instant::now() + HANDSHAKE_TIMEOUT);
             let step = async |connection| lane.run(remote.ip(), || process(connection)).await;
             let connection = complete(socket, connection.into(), step).await?;
             io::Result::Ok(Some(self.establish(connection, credentials, purpose, remote)))
         };
-        match timeout(HANDSHAKE_TIMEOUT, handshake).await {
-            Ok(Ok(Some(established))) => Ok(established),
-            Ok(Ok(None)) => Err(format!(
+        match until(&deadline, handshake).await {
+            Some(Ok(Some(established))) => Ok(established),
+            Some(Ok(None)) => Err(format!(
                 "the other side uses TLS, but mode is \"off\" in {}",
                 if other == Remote::Peer { "[tls.peer]" } else { "[tls]" }
             )),
-            Ok(Err(error)) => Err(explain(&error, other).unwrap_or_else(|| {
+            Some(Err(error)) => Err(explain(&error, other).unwrap_or_else(|| {
                 format!(
                     "the connection ended during the TLS handshake ({error}); the other side may \
                      not trust this server's certificate"
                 )
             })),
-            Err(_) => Err(format!("the TLS handshake took more than {HANDSHAKE_TIMEOUT:?}")),
+            None => Err(format!("the TLS handshake took more than {HANDSHAKE_TIMEOUT:?}")),
         }
     }
 
@@ -235,6 +241,17 @@ fn purpose_of(hello: &Accepted, port: Port, credentials: &Credentials) -> Purpos
         Port::Native if is_http => Purpose::PeerHttp,
         Port::Native => Purpose::Client,
     }
+}
+
+/// Runs `work` until a deadline that it may postpone.
+async fn until<T>(deadline: &Cell<Instant>, work: impl Future<Output = T>) -> Option<T> {
+    let mut work = pin!(work);
+    while Instant::now() < deadline.get() {
+        if let Ok(result) = timeout_at(deadline.get(), &mut work).await {
+            return Some(result);
+        }
+    }
+    None
 }
 
 async fn read_hello(socket: &TcpStream) -> io::Result<Accepted> {
