@@ -11,13 +11,10 @@ use crate::store::value::{LoadedValues, Unloaded, WantedValues};
 use crate::store::watch::{WatchFilter, WatchItem, WatchPage};
 use crate::store::{EntryRef, HistoryPosition, KeyVersion, PageBudget, Revision};
 
-/// What skipping a chunk costs a page. The first watcher reads all keys of the chunk.
-const SKIP_STEPS: u64 = 64;
-
 /// Where a page may end, and what the offset of its position counts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Paging {
-    /// The page ends after any change, and offsets count changes. No chunk is skipped, so all
+    /// The page ends after any change, and offsets count changes. No change is skipped, so all
     /// servers return the same pages.
     Changes,
     /// The page ends after a whole revision, unless its first revision does not fit. Offsets count
@@ -113,9 +110,8 @@ impl<'a> Cursor<'a> {
             let is_wanted = wants_kind && filter.keys.contains(change.after.key());
             let current = (is_wanted && is_last).then_some(&change.after);
             let may_skip = is_first && !is_wanted && paging != Paging::Changes;
-            let next_chunk =
-                may_skip.then(|| history.log.skip_chunk(place / width, &filter.keys)).flatten();
-            let steps = next_chunk.map_or(1, |_| SKIP_STEPS);
+            let skip = may_skip.then(|| history.log.skip(place / width, &filter.keys));
+            let steps = skip.map_or(1, |skip| skip.steps);
             if !budget.take(steps, current.map(Record::live_bytes)) {
                 let revision = change.revision();
                 let offset = place - first_place_of(revision);
@@ -128,7 +124,7 @@ impl<'a> Cursor<'a> {
                 page.items.push(Item::Previous(previous));
             }
             page.items.extend(current.map(Item::Change));
-            place = next_chunk.map_or(place + 1, |number| width * number);
+            place = skip.map_or(place + 1, |skip| width * skip.to);
         }
         if paging == Paging::Revisions && page.next.revision > from.revision {
             page.drop_incomplete_revision();

@@ -1,12 +1,14 @@
 //! All changes of keys, in the order in which they were made. They lie in shared chunks, and the
 //! list of full chunks is shared too. So the first write after a clone copies only the last chunk.
 
-use crate::store::Keys;
+mod key_index;
+
+use self::key_index::KeyIndex;
 use crate::store::record::Record;
 use crate::store::reply::Revision;
 use std::collections::VecDeque;
 use std::ops::Range;
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 
 /// Changes in a chunk.
 const CHUNK_CHANGES: u64 = 512;
@@ -43,8 +45,7 @@ pub(in crate::store) struct Change {
 #[derive(Clone, Debug, Default)]
 struct Chunk {
     changes: VecDeque<Change>,
-    /// The lowest and the highest key of a full chunk, once a watcher has needed them.
-    key_bounds: OnceLock<[Box<[u8]>; 2]>,
+    key_index: KeyIndex,
 }
 
 /// Invariant: the changes `start..end` are there, change `n` in chunk `n / CHUNK_CHANGES`, counted
@@ -140,23 +141,6 @@ impl ChangeLog {
     /// What the changes before this one, or all, have taken in memory.
     pub(super) fn bytes_before(&self, number: u64) -> u64 {
         self.get(number).map_or(self.total_bytes, |change| change.bytes_before)
-    }
-
-    /// If a full chunk begins at this change and has none of `keys`, the number of the next chunk's
-    /// first change.
-    pub(super) fn skip_chunk(&self, number: u64, keys: &Keys) -> Option<u64> {
-        if !number.is_multiple_of(CHUNK_CHANGES) {
-            return None;
-        }
-        let place = (number / CHUNK_CHANGES).checked_sub(self.start / CHUNK_CHANGES)?;
-        let Chunk { changes, key_bounds } = &**self.full.get(place as usize)?;
-        let [lowest, highest] = key_bounds.get_or_init(|| {
-            let keys = || changes.iter().map(|change| change.after.key());
-            [keys().min(), keys().max()].map(|key| key.unwrap_or_default().into())
-        });
-        let first_candidate = keys.lowest().max(lowest);
-        let may_match = first_candidate <= &**highest && keys.contains(first_candidate);
-        (!may_match).then_some(number + CHUNK_CHANGES)
     }
 
     /// Appends a change, and returns the memory that it takes.

@@ -47,13 +47,13 @@ impl History {
     pub(in crate::store) fn created_and_deleted(&self, keys: &Keys, mut number: u64) -> (u64, u64) {
         let (mut created, mut deleted) = (0, 0);
         while let Some(change) = self.kept(number) {
-            if let Some(next_chunk) = self.log.skip_chunk(number, keys) {
-                number = next_chunk;
+            if !keys.contains(change.after.key()) {
+                number = self.log.skip(number, keys).to;
                 continue;
             }
             match change.after.state().version {
-                0 => deleted += u64::from(keys.contains(change.after.key())),
-                1 => created += u64::from(keys.contains(change.after.key())),
+                0 => deleted += 1,
+                1 => created += 1,
                 _ => {}
             }
             number += 1;

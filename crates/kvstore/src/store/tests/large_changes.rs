@@ -40,6 +40,7 @@ fn a_watcher_skips_the_parts_of_a_large_delete_that_have_none_of_its_keys() {
         log.set(str::from_utf8(key).unwrap(), "");
     }
     let deleted = log.apply(None, delete_prefix("b/")).revision;
+    assert!(watch(&log, Keys::Key("first".into()), deleted).0.is_empty());
     assert_eq!(watch(&log, Keys::Key("other".into()), deleted), (vec![], 1));
     assert_eq!(watch(&log, Keys::Prefix("b/".into()), deleted).0, keys);
     // Among so many neighbours are the first and the last key of a chunk.
@@ -49,6 +50,33 @@ fn a_watcher_skips_the_parts_of_a_large_delete_that_have_none_of_its_keys() {
             assert_eq!(watch(&log, selection, deleted), (vec![key.clone()], 1));
         }
     }
+}
+
+#[test]
+fn a_watcher_that_resumes_among_interleaved_keys_needs_one_page() {
+    let mut log = with_history();
+    let key = |number: u64| format!("{:04}/{number}", number * 7919 % 5000);
+    let revisions = Vec::from_iter((0..30_000).map(|number| log.set(&key(number), "").revision));
+    let (view, mut pages) = (log.store.view(), 0);
+    for watcher in 0..400 {
+        let (first, last) = (watcher * 13, 29_999 - watcher * 11);
+        let (keys, period) = match watcher % 2 {
+            0 => (Keys::Key(key(last).into()), 30_000),
+            _ => (Keys::Prefix(key(last)[..5].to_owned().into()), 5000),
+        };
+        let expected = (first..=last).rev().step_by(period).map(|it| Bytes::from(key(it)));
+        let expected = Vec::from_iter(Vec::from_iter(expected).into_iter().rev());
+        let (found, long_poll_pages) = watch(&log, keys.clone(), revisions[first as usize]);
+        assert_eq!(found, expected);
+        pages += long_poll_pages;
+
+        let filter = WatchFilter { keys, puts: true, deletes: true, previous: true };
+        let from = HistoryPosition::start_of(revisions[first as usize]);
+        let page = view.select_revisions(&filter, (from, view.revision())).unwrap();
+        assert!(page.next.revision > view.revision());
+        assert_eq!(page.join(&LoadedValues::default()).unwrap().events().count(), expected.len());
+    }
+    assert!(pages < 400 + 10, "{pages}");
 }
 
 #[test]
