@@ -5,6 +5,7 @@
 
 use std::io::{self, Write};
 
+use arrayvec::ArrayVec;
 use etcdfile::bolt::write::{Bucket, Layout, Value};
 use etcdfile::records;
 use prost::Message;
@@ -16,7 +17,7 @@ use serde_json::json;
 use crate::etcd_members::{member_number, peer_urls};
 use crate::store::auth::{Password, Permission, PermissionKind, User};
 use crate::store::prefix_quota::QuotaStatus;
-use crate::store::{EntryRef, Record, Revision, Store, VersionLog};
+use crate::store::{Caching, EntryRef, Record, Revision, Store, VersionLog};
 
 /// The buckets, in ascending order.
 const BUCKETS: [&str; 11] = [
@@ -32,6 +33,11 @@ const BUCKETS: [&str; 11] = [
     "members_removed",
     "meta",
 ];
+
+/// Versions are loaded until they reach this size or number. They are in the order of their writes,
+/// so their values are usually adjacent in a file.
+const BATCH_BYTES: u64 = 1 << 20;
+const BATCH_VERSIONS_MAX: usize = 4096;
 
 /// A backup whose size is known, and that has not been written yet.
 #[derive(Debug)]
@@ -113,13 +119,21 @@ impl Contents<'_> {
 
     fn fill_keys(&self, bucket: &mut Bucket<'_>) -> io::Result<()> {
         let mut position = (Revision(0), 0);
-        self.versions.iter().try_for_each(|version| {
-            let revision = version.state().mod_revision;
-            position = (revision, if position.0 == revision { position.1 + 1 } else { 0 });
-            let mut key = revision_key(position);
-            key.extend((version.state().version == 0).then_some(b't'));
-            bucket.add(&key, &KeyValue(version))
-        })?;
+        let mut versions = self.versions.iter().peekable();
+        while versions.peek().is_some() {
+            let batch = next_batch(&mut versions);
+            let loaded = match bucket.is_writing() {
+                true => Record::load_all(&batch, Caching::Bypass)?,
+                false => Vec::new(),
+            };
+            for (index, version) in batch.iter().enumerate() {
+                let revision = version.state().mod_revision;
+                position = (revision, if position.0 == revision { position.1 + 1 } else { 0 });
+                let mut key = revision_key(position);
+                key.extend((version.state().version == 0).then_some(b't'));
+                bucket.add(&key, &KeyValue(loaded.get(index).map_or(*version, |it| it)))?;
+            }
+        }
         // `etcdutl` takes the revision from the last record, and writes this one after a bump.
         let revision = self.store.revision();
         match position.0 < revision && self.versions.compacted() == Some(revision) {
@@ -159,13 +173,21 @@ impl Contents<'_> {
     }
 }
 
-/// A revision, and a position among its changes.
-fn revision_key((revision, position): (Revision, u64)) -> Vec<u8> {
-    let mut key = Vec::with_capacity(18);
-    key.extend(revision.0.to_be_bytes());
-    key.push(b'_');
-    key.extend(position.to_be_bytes());
-    key
+fn next_batch<'a>(versions: impl Iterator<Item = &'a Record>) -> Vec<&'a Record> {
+    let (mut batch, mut bytes) = (Vec::new(), 0);
+    for version in versions.take(BATCH_VERSIONS_MAX) {
+        batch.push(version);
+        bytes += version.live_bytes();
+        if bytes >= BATCH_BYTES {
+            break;
+        }
+    }
+    batch
+}
+
+/// A revision, and a position among its changes. There is room for the mark of a delete.
+fn revision_key((revision, position): (Revision, u64)) -> ArrayVec<u8, 18> {
+    revision.0.to_be_bytes().into_iter().chain([b'_']).chain(position.to_be_bytes()).collect()
 }
 
 fn conf_state(configuration: &Configuration) -> String {

@@ -75,6 +75,11 @@ pub trait Disk: Send + Sync + fmt::Debug {
         let _ = (name, offset, bytes);
     }
 
+    /// How many files a reader of many files may keep open between its reads.
+    fn idle_files_max(&self) -> usize {
+        0
+    }
+
     /// Makes all changes of names durable: fsync of the directory.
     fn sync(&self) -> io::Result<()>;
 

@@ -10,7 +10,7 @@ use std::sync::{Arc, Mutex, Weak};
 use crate::disk::{Disk, File, FileId, Lock};
 use crate::platform::{FileMap, file_id};
 use crate::real_disk::LockedFile;
-use crate::real_disk::{RealFile, directory_names, file_names};
+use crate::real_disk::{RealFile, directory_names, file_names, idle_files_max};
 use crate::sync::locked;
 
 /// An existing directory of a real file system, for reading.
@@ -99,6 +99,10 @@ impl Disk for ReadOnlyDisk {
 
     fn remove(&self, _: &str) -> io::Result<()> {
         refused()
+    }
+
+    fn idle_files_max(&self) -> usize {
+        idle_files_max()
     }
 
     /// Nothing was changed, so there is nothing to make durable.

@@ -11,6 +11,7 @@ use std::sync::{Arc, OnceLock};
 
 use rustix::fs::{FallocateFlags, RenameFlags, renameat_with};
 use rustix::io::Errno;
+use rustix::process::{Resource, getrlimit};
 
 use crate::copy_on_write::{unshare, write_in_place};
 use crate::disk::{Disk, File, FileId, Lock};
@@ -26,6 +27,11 @@ const FILE_MODE: u32 = 0o600;
 /// free (`discard`), every sync waits for the device to take note of all that was freed at once: a
 /// removed segment of 64 MiB may cost a tenth of a second.
 const FREED_BYTES_MAX: u64 = 4 * 1024 * 1024;
+
+/// A reader keeps at most this many files open, and at most this part of the process's limit. A
+/// server leaves the same number free when it limits its connections.
+const IDLE_FILES_MAX: u64 = 256;
+const IDLE_FILES_DIVISOR: u64 = 8;
 
 /// One directory of a real file system.
 #[derive(Debug)]
@@ -97,6 +103,12 @@ pub fn free_gradually(file: &fs::File) -> io::Result<()> {
         file.sync_all()?;
     }
     Ok(())
+}
+
+/// See [`Disk::idle_files_max`]. It is not cached, because a server raises its limit as it starts.
+pub(crate) fn idle_files_max() -> usize {
+    let limit = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX);
+    IDLE_FILES_MAX.min(limit / IDLE_FILES_DIVISOR) as usize
 }
 
 /// The names of all files in a directory, sorted.
@@ -194,6 +206,10 @@ impl Disk for RealDisk {
     fn read_ahead(&self, name: &str, offset: u64, bytes: u64) {
         // The read itself reports any error.
         let _ = self.read_ahead.announce(&self.directory, name, (offset, bytes));
+    }
+
+    fn idle_files_max(&self) -> usize {
+        idle_files_max()
     }
 
     fn sync(&self) -> io::Result<()> {

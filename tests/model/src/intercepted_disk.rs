@@ -1,5 +1,5 @@
-//! A disk on which a test decides what happens when a value file is opened. Every read of a stored
-//! value opens its file.
+//! A disk on which a test decides what happens when a value file is opened. It allows no idle
+//! files, so every read of a stored value opens its file.
 
 use std::sync::Arc;
 use std::{fmt, io};

@@ -145,6 +145,11 @@ impl Table {
         let by_value = big_keys(json!({ "sort_target": "VALUE", "sort_order": "ASCEND" }));
         self.etcd(Read, "KV/Range", by_value, &Vec::from_iter(big().into_iter().rev()));
         self.etcd(Read, "KV/Txn", json!({ "success": [get("k")] }), &NEW_VALUE);
+        // One load covers several of these gets, and ends within the range.
+        let all_big = json!({ "request_range": big_keys(json!({})) });
+        let request = json!({ "success": [get("k"), get("absent"), all_big, get("w"), get("k")] });
+        let shown = [&[NEW_VALUE[0].into()], &big()[..], &[BEFORE[0].into(), NEW_VALUE[0].into()]];
+        self.etcd(Read, "KV/Txn", request, &shown.concat());
         let request = json!({ "compare": [is_before()], "success": [get("k")] });
         self.etcd(Read, "KV/Txn", request, &NEW_VALUE);
 
@@ -158,7 +163,7 @@ impl Table {
         self.etcd(Read, "Election/Observe", json!({ "name": base64("e") }), &["leader"]);
         self.etcd(Read, "Election/Campaign", campaign(), &NONE);
         self.etcd(Read, "Maintenance/Hash", json!({}), &NONE);
-        self.etcd(Read, "Maintenance/HashKV", json!({}), &NONE);
+        self.etcd(Kind::Metadata, "Maintenance/HashKV", json!({}), &NONE);
         self.etcd(Read, "Maintenance/Snapshot", json!({}), &NONE);
     }
 

@@ -134,6 +134,11 @@ impl<'a> Bucket<'a> {
         Bucket { sink, next_page, entries, first_key, data, data_bytes: 0, levels }
     }
 
+    /// Whether the values are written. In the first pass, only their sizes are needed.
+    pub fn is_writing(&self) -> bool {
+        self.sink.is_some()
+    }
+
     /// Adds an entry. The keys must ascend.
     pub fn add(&mut self, key: &[u8], value: &impl Value) -> io::Result<()> {
         self.push(0, key, value)

@@ -7,7 +7,8 @@ use super::history::HistoryStart;
 use super::nested::{SignedOperand, Step};
 use super::{Condition, Keys, LoadError, LogCommand, Mutation, Record, Store, TreePath};
 
-/// What the check of a command does with a compared value that is in the cache.
+/// What the check of a command does with a compared value that is in the cache, or whose file is
+/// open.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Cached {
     /// If its file is damaged, a replay of the command gets the value from another member.
@@ -69,8 +70,10 @@ impl Store {
                 match (record.is_on_disk(), &keys) {
                     (true, Keys::Key(_)) => drop(record.load_and_cache()?),
                     (true, _) => drop(record.load()?),
-                    (false, _) if cached == Cached::Verify => record.verify_file_copy()?,
                     (false, _) => {}
+                }
+                if cached == Cached::Verify {
+                    record.verify_file_copy()?;
                 }
             }
         }

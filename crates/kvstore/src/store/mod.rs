@@ -112,6 +112,8 @@ pub use history::{LoadedPage, SelectedPage};
 pub use lease::{LeaseOrigin, LeaseRecord, LeaseSeed, Leases};
 #[cfg(feature = "service")]
 pub use reading::{ReadError, Reading, Work};
+#[cfg(feature = "server")]
+pub(crate) use record::Caching;
 #[cfg(feature = "service")]
 pub use record::{LoadedRecord, Record};
 #[cfg(feature = "service")]

@@ -9,7 +9,7 @@ use super::lease::LeaseId;
 use super::reply::{EntryRef, KeyState, Revision};
 use super::tree::LINE_BYTES;
 use super::value::LoadError;
-use crate::value_files::{Name, StoredValue, ValueFiles, ValueImport};
+use crate::value_files::{Name, StoredValue, ValueFiles, ValueImport, load_all};
 
 /// The numbers that a piece begins with: create revision, mod revision, version, the layout, and
 /// the number of the change that wrote it. The layout has the length of the key in its low 32 bits,
@@ -38,6 +38,13 @@ enum Form {
 /// A record whose value is inline. Only this type can return the value unconditionally.
 #[derive(Clone, Debug)]
 pub struct LoadedRecord<'a>(Cow<'a, Record>);
+
+/// Whether loaded values may enter the cache.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Caching {
+    Offer,
+    Bypass,
+}
 
 // The second form must not make the leaves of the tree larger.
 const _: () = assert!(size_of::<Record>() == size_of::<Arc<[u8]>>());
@@ -182,7 +189,28 @@ impl Record {
         value.load().map(LoadedRecord::of_piece).map_err(|error| LoadError::of(self, error))
     }
 
-    /// Fails if a restart could not load the value, although it may be cached now.
+    /// Like [`load`](Self::load) for each record, with fewer reads.
+    pub(crate) fn load_all<'a>(
+        records: &[&'a Record],
+        caching: Caching,
+    ) -> Result<Vec<LoadedRecord<'a>>, LoadError> {
+        let mut loaded = Vec::from_iter(records.iter().map(|it| Cow::Borrowed(*it)));
+        let stored = records.iter().enumerate();
+        let stored = stored.filter_map(|(position, it)| Some((it.stored()?, (position, *it))));
+        load_all(stored, |(position, record), piece| {
+            let piece = piece.map_err(|error| LoadError::of(record, error))?;
+            if caching == Caching::Offer {
+                record.stored().inspect(|value| value.offer_to_cache(&piece));
+            }
+            if let Some(place) = loaded.get_mut(position) {
+                *place = Cow::Owned(Record(Form::Inline(piece)));
+            }
+            Ok::<_, LoadError>(())
+        })?;
+        Ok(loaded.into_iter().map(LoadedRecord).collect())
+    }
+
+    /// Fails if a restart could not load the value, although it may be cached or open now.
     pub(super) fn verify_file_copy(&self) -> Result<(), LoadError> {
         let verified = self.stored().map_or(Ok(()), |value| value.verify_file_copy());
         verified.map_err(|error| LoadError::of(self, error))

@@ -11,14 +11,12 @@ use std::{fmt, io};
 
 use bytes::Bytes;
 
+use super::record::Caching;
 use super::{EntryRef, KeyVersion, LoadedRecord, Record};
 
 /// The values of a larger result do not enter the cache, unless it has only one. A list therefore
 /// evicts nothing.
 const CACHED_RESULT_BYTES_MAX: u64 = 64 << 10;
-
-/// A result announces this many reads to the disk before it waits for the first.
-const READS_AHEAD_MAX: usize = 32;
 
 /// A stored value cannot be read. It is never reported as missing or empty instead.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -200,15 +198,10 @@ impl<T> Unloaded<T> {
         let may_cache =
             self.wanted.next_position <= 1 || self.stored_bytes() <= CACHED_RESULT_BYTES_MAX;
         let records = std::mem::take(&mut self.wanted.records);
-        let mut fetched = Vec::with_capacity(records.len());
-        for portion in records.chunks(READS_AHEAD_MAX) {
-            portion.iter().skip(1).for_each(|(_, record)| record.read_ahead());
-            for (position, record) in portion {
-                let loaded = if may_cache { record.load_and_cache()? } else { record.load()? };
-                fetched.push((*position, loaded.into_owned()));
-            }
-        }
-        self.selected.set_values(fetched);
+        let caching = if may_cache { Caching::Offer } else { Caching::Bypass };
+        let loaded = Record::load_all(&Vec::from_iter(records.iter().map(|it| &it.1)), caching)?;
+        let fetched = records.iter().zip(loaded).map(|(it, loaded)| (it.0, loaded.into_owned()));
+        self.selected.set_values(fetched.collect());
         Ok(())
     }
 }

@@ -4,12 +4,12 @@ use std::sync::Arc;
 
 use super::action::Rejection;
 use super::auth::{Auth, AuthError, Caller, Need, authorize};
-use super::digest::Digest;
+use super::digest::{Coverage, Digest};
 use super::keyspace::Keyspace;
 use super::range::{KeyRange, Keys};
 use super::reply::Revision;
 use super::version::{HistoryPage, HistoryPosition, PageBudget};
-use crate::store::{Leases, LoadError, Order, Record, Unloaded};
+use crate::store::{FeatureLevel, Leases, LoadError, Order, Record, Unloaded};
 
 /// The keys of a store as they were at one revision. Later writes and compactions do not show in
 /// it.
@@ -97,13 +97,18 @@ impl View {
     }
 
     /// A digest of the keys that exist at the view's revision, with their values, revisions and
-    /// leases. It does not depend on the history. Takes time in proportion to their size.
+    /// leases. It does not depend on the history.
+    ///
+    /// From level 6 it takes the length and checksum of each value, and so reads no file. Below
+    /// that, the result must equal that of members which run an earlier release.
     #[doc(hidden)]
-    pub fn hash_keys(&self) -> Result<u64, LoadError> {
+    pub fn hash_keys(&self, level: FeatureLevel) -> Result<u64, LoadError> {
+        let has_checksums = level >= FeatureLevel::FENCES;
+        let coverage = if has_checksums { Coverage::Checksums } else { Coverage::Values };
         let mut digest = Digest::new();
         for scanned in self.scan_records(&KeyRange::all(), Order::Ascending) {
             let Some(record) = scanned.record else { continue };
-            record.load()?.entry().digest(&mut digest);
+            record.digest(&mut digest, coverage)?;
         }
         Ok(digest.finish())
     }

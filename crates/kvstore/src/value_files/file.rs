@@ -13,7 +13,7 @@
 //! Older files lack the copy, and older programs ignore it.
 
 use std::cell::RefCell;
-use std::io;
+use std::io::{self, Read};
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 
@@ -48,6 +48,17 @@ pub(super) struct ValueFile {
     pub(super) live_bytes: AtomicU64,
     /// No checkpoint has examined it since it was last written.
     pub(super) is_new: AtomicBool,
+}
+
+/// Where a read gets the bytes of a value.
+#[derive(Clone, Copy)]
+pub(super) enum ReadFrom<'a> {
+    /// The file, which may be open already.
+    File,
+    /// The file that has its name now.
+    Name,
+    /// These bytes, which were read from its place.
+    Buffer(&'a [u8]),
 }
 
 /// The bytes of a file that is to be written.
@@ -148,8 +159,13 @@ impl ValueFile {
     }
 
     /// Fills `value`, and verifies it. After an error the file counts as damaged.
-    pub(super) fn read(&self, place: &Place, value: &mut [u8], checksum: u32) -> io::Result<()> {
-        let read = self.read_unverified(place, value).and_then(|()| {
+    pub(super) fn read(
+        &self,
+        (place, from): (&Place, ReadFrom<'_>),
+        value: &mut [u8],
+        checksum: u32,
+    ) -> io::Result<()> {
+        let read = self.read_unverified(place, from, value).and_then(|()| {
             (crc32fast::hash(value) == checksum)
                 .then_some(())
                 .ok_or_else(|| corrupt("checksum mismatch"))
@@ -161,12 +177,22 @@ impl ValueFile {
         })
     }
 
-    fn read_unverified(&self, place: &Place, value: &mut [u8]) -> io::Result<()> {
+    fn read_unverified(
+        &self,
+        place: &Place,
+        from: ReadFrom<'_>,
+        value: &mut [u8],
+    ) -> io::Result<()> {
+        let fill = |stored: &mut [u8]| match from {
+            ReadFrom::File => self.attachment.read_at(stored, place.offset.into()),
+            ReadFrom::Name => self.attachment.read_by_name(stored, place.offset.into()),
+            ReadFrom::Buffer(mut bytes) => bytes.read_exact(stored),
+        };
         if place.bytes as usize == value.len() {
-            return self.attachment.read_at(value, place.offset.into());
+            return fill(value);
         }
         let (dictionary, mut frame) = (self.dictionary()?, vec![0; place.bytes as usize]);
-        self.attachment.read_at(&mut frame, place.offset.into())?;
+        fill(&mut frame)?;
         let decompressed = DECOMPRESSOR
             .with_borrow_mut(|context| context.decompress_using_ddict(value, &frame, dictionary));
         decompressed.map(drop).map_err(|code| corrupt(zstd::zstd_safe::get_error_name(code)))

@@ -20,7 +20,9 @@
 //! `collect` reclaims the space of dead values, and `checkpoint` encodes references to files.
 //! `purge` finds the files that have deleted data, and `scratch` serves the tools that have no data
 //! directory yet. `import` takes the values of another store, and `catalog` finds them again.
+//! `batch` loads many values in the order of their places.
 
+mod batch;
 mod cache;
 mod catalog;
 mod checkpoint;
@@ -42,6 +44,7 @@ use std::{fmt, io};
 
 use raft::storage::{Attachment, AttachmentId, Attachments};
 
+pub(crate) use self::batch::load_all;
 pub(crate) use self::catalog::{Catalog, Name, Reference};
 pub(crate) use self::checkpoint::{CheckpointFiles, REFERENCE_BYTES_MAX, RestoredFiles};
 use self::file::ValueFile;

@@ -8,7 +8,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Mutex};
 use std::{fmt, io};
 
-use super::file::ValueFile;
+use super::file::{ReadFrom, ValueFile};
 use super::{ValueFiles, locked};
 
 /// A value with its *head*: the bytes that precede it in its record, which stay in memory. A
@@ -131,6 +131,14 @@ impl StoredValue {
 
     /// Returns the piece, and waits for the disk if necessary. It does not affect the cache.
     pub(crate) fn load(self: &Arc<Self>) -> io::Result<Arc<[u8]>> {
+        self.load_from(|_| ReadFrom::File)
+    }
+
+    /// Like [`load`](Self::load). `source` may already have the bytes of the value's current place.
+    pub(super) fn load_from<'a>(
+        self: &Arc<Self>,
+        source: impl FnOnce(&Place) -> ReadFrom<'a>,
+    ) -> io::Result<Arc<[u8]>> {
         let found = self.with_state(|state| {
             state.piece.clone().ok_or_else(|| (state.place.clone(), state.health))
         });
@@ -139,7 +147,7 @@ impl StoredValue {
             Err((Some(place), health)) => (place, health),
             Err((None, _)) => return Err(io::Error::other("the value has no place")),
         };
-        let (piece, read) = self.read(&place);
+        let (piece, read) = self.read(&place, source(&place));
         match &read {
             Ok(()) if health == Health::Intact => {}
             Ok(()) => self.with_state(|state| state.health = Health::Intact),
@@ -148,37 +156,39 @@ impl StoredValue {
         read.map(|()| piece)
     }
 
-    /// Checks the file's copy of a cached value. If it is damaged, so is the file from now on, and
+    /// Checks the copy that a restart would find. If it is damaged, so is the file from now on, and
     /// the next checkpoint replaces it.
     pub(crate) fn verify_file_copy(&self) -> io::Result<()> {
-        self.place().map_or(Ok(()), |place| self.read(&place).1)
+        self.place().map_or(Ok(()), |place| self.read(&place, ReadFrom::Name).1)
     }
 
     pub(crate) fn is_in_file(&self) -> bool {
         self.with_state(|state| state.place.is_some())
     }
 
-    fn read(&self, place: &Place) -> (Arc<[u8]>, io::Result<()>) {
+    fn read(&self, place: &Place, from: ReadFrom<'_>) -> (Arc<[u8]>, io::Result<()>) {
         self.files.counters.file_reads.fetch_add(1, Relaxed);
-        self.new_piece(|value| place.file.read(place, value, self.checksum))
+        self.new_piece(|value| place.file.read((place, from), value, self.checksum))
     }
 
     /// Lets the disk start to read the value, so that the loads of several values overlap.
     pub(crate) fn read_ahead(&self) {
-        let place = self.with_state(|it| it.place.as_ref().filter(|_| it.piece.is_none()).cloned());
-        if let Some(Place { file, offset, bytes }) = place {
+        if let Some(Place { file, offset, bytes }) = self.place_on_disk() {
             file.attachment().read_ahead(offset.into(), bytes.into());
         }
     }
 
-    /// Like [`load`](Self::load). The cache admits a value at its second such read, so that values
-    /// which are read only once displace none.
+    /// Like [`load`](Self::load), for a read that is likely to be repeated.
     pub(crate) fn load_and_cache(self: &Arc<Self>) -> io::Result<Arc<[u8]>> {
-        let piece = self.load()?;
+        self.load().inspect(|piece| self.offer_to_cache(piece))
+    }
+
+    /// The cache admits a value when it is offered for the second time, so that values which are
+    /// read only once displace none.
+    pub(crate) fn offer_to_cache(self: &Arc<Self>, piece: &Arc<[u8]>) {
         if self.with_state(|state| std::mem::replace(&mut state.was_read, true)) {
-            self.files.admit(&self.origin(), &piece);
+            self.files.admit(&self.origin(), piece);
         }
-        Ok(piece)
     }
 
     /// Replaces an unreadable value. Returns false, and changes nothing, if `value` is another one.
@@ -216,6 +226,11 @@ impl StoredValue {
 
     pub(super) fn place(&self) -> Option<Place> {
         self.with_state(|state| state.place.clone())
+    }
+
+    /// The place, unless the value is in memory.
+    pub(super) fn place_on_disk(&self) -> Option<Place> {
+        self.with_state(|state| state.place.as_ref().filter(|_| state.piece.is_none()).cloned())
     }
 
     /// A piece with any head, if the value is in no file.

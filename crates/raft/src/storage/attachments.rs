@@ -10,10 +10,11 @@
 //! An attachment is removed when no snapshot file lists it and no [`Attachment`] refers to it.
 
 mod adding;
+mod open_files;
 mod parts;
 
 use std::any::Any;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::io::{self, Read, Write};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
@@ -57,6 +58,8 @@ struct Directory {
     writing: Option<Writing>,
     /// The attachments that are in use. The lock is also held while a name is added or removed.
     handles: Mutex<BTreeMap<String, Weak<Handle>>>,
+    /// The attachments whose files may be open, in the order in which they were opened.
+    opened: Mutex<VecDeque<Weak<Handle>>>,
     /// A file may have become unused since the last removal.
     may_have_unused: AtomicBool,
     temporary_count: AtomicU64,
@@ -85,6 +88,8 @@ struct Handle {
     is_damaged: AtomicBool,
     /// It may have data that a purge must remove.
     is_stale: AtomicBool,
+    /// It is closed with the handle at the latest, so a file is never open when it is removed.
+    file: Mutex<Option<Arc<dyn File>>>,
     directory: Arc<Directory>,
 }
 
@@ -134,6 +139,7 @@ impl Attachments {
             disk,
             writing,
             handles: Mutex::default(),
+            opened: Mutex::default(),
             // A crash may have left files that no snapshot lists.
             may_have_unused: AtomicBool::new(true),
             temporary_count: AtomicU64::new(0),
@@ -230,6 +236,7 @@ impl Attachments {
         let mut handles = self.0.lock();
         let attachment = self.handle(&mut handles, id);
         self.0.disk.rename(temporary, &attachment.0.name)?;
+        attachment.0.close();
         attachment.0.is_damaged.store(false, Relaxed);
         attachment.exempt_from_purge();
         drop(handles);
@@ -366,8 +373,9 @@ impl Attachments {
         if let Some(handle) = handles.get(&name).and_then(Weak::upgrade) {
             return Attachment(handle);
         }
-        let ((is_damaged, is_stale), directory) = (Default::default(), Arc::clone(&self.0));
-        let handle = Arc::new(Handle { id, name: name.clone(), is_damaged, is_stale, directory });
+        let ((is_damaged, is_stale, file), directory) = (Default::default(), Arc::clone(&self.0));
+        let handle = Handle { id, name: name.clone(), is_damaged, is_stale, file, directory };
+        let handle = Arc::new(handle);
         handles.insert(name, Arc::downgrade(&handle));
         Attachment(handle)
     }
@@ -450,12 +458,20 @@ impl Attachment {
         self.0.directory.disk.path(&self.0.name)
     }
 
-    /// Fills `buffer` from `offset` on. The caller must verify the bytes. The file is opened for
-    /// each read, because a large state has more files than a process may keep open.
+    /// Fills `buffer` from `offset` on. The caller must verify the bytes. The file may stay open
+    /// for the next read.
     ///
     /// # Errors
     /// The file cannot be read.
     pub fn read_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<()> {
+        read_exact_at(self.0.open()?.as_ref(), buffer, offset)
+    }
+
+    /// Like [`read_at`](Self::read_at), but reads what a restart would find under the file's name.
+    ///
+    /// # Errors
+    /// The file is missing, or cannot be read.
+    pub fn read_by_name(&self, buffer: &mut [u8], offset: u64) -> io::Result<()> {
         read_exact_at(self.0.directory.open(&self.0.name)?.as_ref(), buffer, offset)
     }
 
@@ -475,6 +491,11 @@ impl Attachment {
     /// Marks the file as damaged, unless `error` only shows a lack of memory or file descriptors.
     pub fn report(&self, error: &io::Error) {
         self.0.is_damaged.fetch_or(!is_exhaustion(error), Relaxed);
+        // The next read finds a file that an operator has put back. If the name is missing instead,
+        // the open file may be the only copy.
+        if error.kind() != io::ErrorKind::NotFound {
+            self.0.close();
+        }
     }
 
     /// Whether the state machine should move the content to another attachment.
@@ -509,6 +530,7 @@ impl Attachment {
             }
             renamed => renamed?,
         }
+        self.0.close();
         uninterrupted(|| directory.disk.sync())
     }
 }

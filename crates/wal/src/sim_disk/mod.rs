@@ -237,6 +237,11 @@ impl Disk for SimDirectory {
         Ok(self.file(inode))
     }
 
+    /// Few, so that tests with few files exceed the limit.
+    fn idle_files_max(&self) -> usize {
+        4
+    }
+
     fn file_id(&self, name: &str) -> io::Result<FileId> {
         self.medium()?.file_id(self.directory, name)
     }

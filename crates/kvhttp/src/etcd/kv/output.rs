@@ -145,23 +145,14 @@ impl Output {
         })
     }
 
-    /// Loads the stored values of the first entries, until it has passed `bytes` of entries.
-    pub(super) async fn load_front(
-        &mut self,
-        loader: &Handle,
-        bytes: &mut usize,
-    ) -> Result<(), ServiceError> {
+    /// The lists of entries, in the order of the response.
+    pub(super) fn lists<'a>(&'a mut self, lists: &mut Vec<&'a mut Entries>) {
         match self {
             Output::Range { entries, .. }
             | Output::Put { previous: entries, .. }
-            | Output::Delete { previous: entries, .. } => entries.load_front(loader, bytes).await,
-            Output::Txn { responses, .. } => {
-                for response in responses.iter_mut().filter(|it| it.has_stored_values()) {
-                    Box::pin(response.load_front(loader, bytes)).await?;
-                }
-                Ok(())
-            }
-            Output::StreamChunk(range) => Box::pin(range.load_front(loader, bytes)).await,
+            | Output::Delete { previous: entries, .. } => lists.push(entries),
+            Output::Txn { responses, .. } => responses.iter_mut().for_each(|it| it.lists(lists)),
+            Output::StreamChunk(range) => range.lists(lists),
         }
     }
 
@@ -226,20 +217,25 @@ impl Entries {
         self.list.pop_front();
     }
 
-    /// Loads the stored values of the first entries, and deducts their size from `bytes`.
+    /// Loads the stored values of about `bytes` of the first entries. All lists share one load, so
+    /// that a transaction of many gets does not wait for a helper thread once for each of them.
     pub(super) async fn load_front(
-        &mut self,
+        lists: impl Iterator<Item = &mut Entries>,
         handle: &Handle,
-        bytes: &mut usize,
+        mut bytes: usize,
     ) -> Result<(), ServiceError> {
-        if self.stored_count == 0 {
-            return Ok(());
+        let fronts = lists.filter(|it| it.stored_count > 0);
+        let fronts = fronts.map(|entries| (entries.count_within(&mut bytes), entries));
+        let fronts = Vec::from_iter(fronts.take_while(|(count, _)| *count > 0));
+        let records = fronts.iter().flat_map(|(count, entries)| entries.list.range(..*count));
+        let loaded = handle.load(Unloaded::records(records.cloned().collect())).await?;
+        let mut loaded = loaded.into_records().into_iter();
+        for (count, Entries { list, stored_count, .. }) in fronts {
+            for (place, record) in list.range_mut(..count).zip(&mut loaded) {
+                *stored_count -= usize::from(place.is_stored());
+                *place = record;
+            }
         }
-        let front: Vec<Record> = self.list.range(..self.count_within(bytes)).cloned().collect();
-        let stored_count = front.iter().filter(|record| record.is_stored()).count();
-        let loaded = handle.load(Unloaded::records(front)).await?.into_records();
-        self.list.iter_mut().zip(loaded).for_each(|(place, record)| *place = record);
-        self.stored_count -= stored_count;
         Ok(())
     }
 

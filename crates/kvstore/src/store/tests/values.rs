@@ -4,11 +4,17 @@ use std::io;
 use std::sync::Arc;
 
 use raft::StateMachine;
-use raft::node::Index;
+use raft::node::{
+    Configuration, Incarnation, Index, Member, NodeId, Position, SnapshotPoint, Term, Voter,
+};
+use wal::sim_disk::OperationKind;
 
 use super::*;
+use crate::etcd_file::EtcdBackup;
 use crate::inline::{InlineStore, InlineView};
 use crate::machine::observed::Machine;
+use crate::store::auth::Caller;
+use crate::store::damage::Cached;
 use crate::store::nested::{self, Block, NestedTxn, SignedOperand, Step};
 use crate::store::txn::{Comparison, Operand, Relation, Transaction, TxnOperation};
 use crate::value_files::tests::Directory;
@@ -142,6 +148,64 @@ fn metadata_never_needs_a_value() {
     let page = view.select_changes(&all(), None, PageBudget::default()).unwrap();
     assert_eq!(reads(machine.store()), 0);
     assert_eq!(page.load().ok(), inline.view().changes(&all(), None, PageBudget::default()).ok());
+}
+
+#[test]
+fn the_hash_of_the_keys_covers_the_values_and_reads_them_only_below_level_6() {
+    let (machine, _, mut inline) = filled();
+    let hash = |store: &Store, level| store.view().hash_keys(level).unwrap();
+    let stored = machine.store();
+    assert_eq!(hash(stored, FeatureLevel::FENCES), hash(&inline, FeatureLevel::FENCES));
+    assert_eq!(reads(stored), 0);
+    assert_eq!(hash(stored, FeatureLevel::PURGE), hash(&inline, FeatureLevel::PURGE));
+    assert_eq!(reads(stored), 2);
+
+    let mut other = inline.clone();
+    for (store, value) in [(&mut inline, "x"), (&mut other, "y")] {
+        store.execute(store.applied() + 1, &plain(set("a", value))).unwrap().unwrap();
+    }
+    assert_ne!(hash(&inline, FeatureLevel::FENCES), hash(&other, FeatureLevel::FENCES));
+}
+
+#[test]
+fn a_backup_in_the_format_of_etcd_reads_adjacent_values_at_once() {
+    let directory = Directory::new(1 << 30, 0);
+    let mut inline = Store::new(StoreLimits::default());
+    let mut stored = inline.clone().with_value_files(directory.files());
+    let key = |number: u64| (number * 7919 % 3000).to_string();
+    let puts = (0..5000).map(|number| plain(set(&key(number), &number.to_string())));
+    let raise = Action::RaiseLevel(FeatureLevel::SUPPORTED).to_bytes(None);
+    for (index, command) in (1..).zip([raise].into_iter().chain(puts).chain([plain(delete("0"))])) {
+        for store in [&mut stored, &mut inline] {
+            store.execute(index, &command).unwrap().unwrap();
+        }
+    }
+    stored.value_files().unwrap().flush().unwrap();
+    let member = Member { id: NodeId::new("s1").unwrap(), incarnation: Incarnation(1) };
+    let configuration = Configuration::new(vec![Voter { member, address: "a:1".into() }]).unwrap();
+    let position = Position { index: Index(1), term: Term(1) };
+    let point = SnapshotPoint { position, configuration };
+    let backup = |store: &Store| {
+        let mut out = Vec::new();
+        EtcdBackup::new(&point, store).unwrap().write(&mut out).map(|()| out).unwrap()
+    };
+    let before = directory.disk.count(Some(OperationKind::Read));
+    assert!(backup(&stored) == backup(&inline));
+    assert_eq!(
+        (reads(&stored), directory.disk.count(Some(OperationKind::Read)) - before),
+        (5000, 2)
+    );
+}
+
+#[test]
+fn a_single_server_does_not_compare_a_value_of_an_open_file_that_was_removed() {
+    let (machine, directory, _) = filled();
+    let command = plain(set_if("b", "2", Condition::Value(b"1")));
+    let mutation = LogCommand::from_bytes(&command).unwrap().mutation;
+    let check = |cached| machine.store().load_compared(&Caller::Server, &mutation, cached, || true);
+    assert_eq!(check(Cached::Verify), Ok(()));
+    directory.disk.files().iter().for_each(|name| directory.disk.disk().remove(name).unwrap());
+    assert!(check(Cached::Trust).is_ok() && check(Cached::Verify).is_err());
 }
 
 #[test]

@@ -2,6 +2,7 @@
 
 mod replica;
 
+use std::convert::Infallible;
 use std::sync::Arc;
 
 use proptest::prelude::*;
@@ -9,7 +10,7 @@ use raft::storage::{Attachment, Attachments};
 use wal::sim_disk::{Fault, OperationKind, Random, SimDisk};
 
 use super::file::Content;
-use super::{StoredValue, ValueFiles, ValueOptions};
+use super::{StoredValue, ValueFiles, ValueOptions, load_all};
 
 /// A directory in which every value is stored.
 pub(crate) struct Directory {
@@ -90,6 +91,47 @@ fn similar_values_share_a_dictionary_and_random_ones_are_not_compressed() {
     };
     assert!(file_bytes(object) < 1200 * 2000 / 10);
     assert_eq!(file_bytes(|number| random(number, 2000)), 16 + 1200 * 2000);
+}
+
+/// Loads values together, and returns them in their given order.
+fn read_all(values: &[Arc<StoredValue>], mut after_each: impl FnMut()) -> Vec<Option<Vec<u8>>> {
+    let mut read = vec![None; values.len()];
+    let Ok(()) = load_all(values.iter().zip(0_usize..), |position, piece| {
+        read[position] = piece.ok().map(|it| it.strip_prefix(b"head").unwrap().to_vec());
+        after_each();
+        Ok::<_, Infallible>(())
+    });
+    read
+}
+
+#[test]
+fn values_in_any_order_take_one_open_and_one_read_for_each_file() {
+    let directory = Directory::new(1000, 0);
+    let values = fill(&directory.files(), 0..100);
+    let seeds = || (0..100).map(|number| number * 37 % 100).chain([5]);
+    let shuffled = Vec::from_iter(seeds().map(|seed| Arc::clone(&values[seed as usize])));
+    let counts =
+        || [OperationKind::Open, OperationKind::Read].map(|it| directory.disk.count(Some(it)));
+    let before = counts();
+    let expected = Vec::from_iter(seeds().map(|seed| Some(random(seed, 96))));
+    assert_eq!(read_all(&shuffled, || {}), expected);
+    assert_eq!(counts(), before.map(|count| count + 10));
+}
+
+#[test]
+fn a_batch_fails_only_for_its_damaged_values_and_follows_those_that_move() {
+    let directory = Directory::new(1000, 0);
+    let files = directory.files();
+    let values = fill(&files, 0..10);
+    let mut expected = Vec::from_iter((0..10).map(|seed| Some(random(seed, 96))));
+    directory.disk.inject(0, Some(OperationKind::Read), Fault::EIO);
+    assert_eq!(read_all(&values, || {}), expected);
+    assert_eq!(read_all(&values[7..], || drop(checkpoint(&files, &values[7..]))), expected[7..]);
+    assert!(files.usage().collected_bytes > 0 && files.usage().read_errors == 0);
+
+    directory.flip_last_bits();
+    expected[9] = None;
+    assert_eq!((read_all(&values, || {}), files.usage().damaged_values), (expected, 1));
 }
 
 /// Writes a file with `bytes` as two values, and keeps only the first.

@@ -85,8 +85,10 @@ impl KvReply {
     ) -> Result<KvReply, Status> {
         let loader = output.has_stored_values().then(|| call.handle().clone());
         if let Some(loader) = &loader {
-            let mut bytes = LOADED_BYTES;
-            Box::pin(output.load_front(loader, &mut bytes)).await.map_err(errors::service)?;
+            let mut lists = Vec::new();
+            output.lists(&mut lists);
+            let loading = Entries::load_front(lists.into_iter(), loader, LOADED_BYTES);
+            Box::pin(loading).await.map_err(errors::service)?;
         }
         Ok(KvReply { output, held, loader })
     }
@@ -171,10 +173,12 @@ impl Chunks {
         let mut chunk = Vec::with_capacity(CHUNK_BYTES + 2 * VALUE_PIECE_BYTES);
         loop {
             self.fill(&mut chunk, CHUNK_BYTES);
-            let list = self.outline.lists.front_mut().filter(|_| chunk.len() < CHUNK_BYTES);
-            let Some((_, List { entries, .. })) = list else { break };
-            let (loader, mut bytes) = (self.loader.as_ref().ok_or(ResponseAborted)?, LOADED_BYTES);
-            entries.load_front(loader, &mut bytes).await.map_err(|_| ResponseAborted)?;
+            if chunk.len() >= CHUNK_BYTES || self.outline.lists.is_empty() {
+                break;
+            }
+            let lists = self.outline.lists.iter_mut().map(|(_, list)| &mut list.entries);
+            let loader = self.loader.as_ref().ok_or(ResponseAborted)?;
+            Entries::load_front(lists, loader, LOADED_BYTES).await.map_err(|_| ResponseAborted)?;
         }
         Ok((!chunk.is_empty()).then(|| (chunk.into(), self)))
     }
