@@ -6,8 +6,7 @@ use bytes::Bytes;
 use http::header::{ETAG, VARY};
 use http::{HeaderName, HeaderValue, Response, StatusCode};
 use kvstore::Revision;
-use kvstore::store::{Content, FeatureLevel, KeyVersion, Keys, Record, Rejection, Unloaded, View};
-use kvstore::wire::request::Consistency;
+use kvstore::store::{Content, FeatureLevel, KeyVersion, Keys, Record, Unloaded, View};
 
 use super::context::Context;
 use super::error::Error;
@@ -22,9 +21,10 @@ const REVISION: HeaderName = HeaderName::from_static("kvctl-revision");
 
 pub(super) async fn get(context: &Context, key: Bytes) -> Result<Response<ResponseBody>, Error> {
     let (at, consistency) = (context.query.revision()?, context.query.consistency()?);
+    let consistency = context.call.handle().consistency_at(consistency, at);
     let preconditions = Preconditions::parse(&context.headers)?;
     let view = context.read(&Keys::Key(key.clone()), (consistency, FeatureLevel::BASE)).await?;
-    let view = view_at(view, at, consistency)?;
+    let view = view_at(view, at)?;
     context.worker.pacer.pace(view.record(&key).map_or(0, Record::value_len)).await;
     let (revision, found) = (view.revision(), view.record(&key).map(Unloaded::version));
     drop(view);
@@ -68,17 +68,7 @@ async fn representation(
 }
 
 /// The view at an earlier revision, if one is given.
-pub(super) fn view_at(
-    view: Arc<View>,
-    revision: Option<Revision>,
-    consistency: Consistency,
-) -> Result<Arc<View>, Error> {
-    match revision.map(|revision| View::clone(&view).at(revision)) {
-        None => Ok(view),
-        Some(Ok(earlier)) => Ok(Arc::new(earlier)),
-        Some(Err(future @ Rejection::Future { .. })) if consistency == Consistency::Stale => Err(
-            Error::unavailable(format!("{future}; this server may lag, so retry without `stale`")),
-        ),
-        Some(Err(rejection)) => Err(rejection.into()),
-    }
+pub(super) fn view_at(view: Arc<View>, revision: Option<Revision>) -> Result<Arc<View>, Error> {
+    let Some(revision) = revision else { return Ok(view) };
+    Ok(Arc::new(View::clone(&view).at(revision)?))
 }

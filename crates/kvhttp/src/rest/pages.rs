@@ -190,6 +190,8 @@ impl Page {
                  first page, or send only the cursor",
             ));
         }
+        let at = cursor.as_ref().map(|cursor| cursor.revision).or(at);
+        let consistency = call.handle().consistency_at(consistency, at);
         let view = context.read(&keys, (consistency, level)).await?;
         let cluster = call.handle().state().cluster_id;
         if cursor.as_ref().is_some_and(|cursor| cursor.cluster != cluster) {
@@ -205,7 +207,7 @@ impl Page {
         {
             return Err(error.into());
         }
-        let view = view_at(view, cursor.as_ref().map(|it| it.revision).or(at), consistency)?;
+        let view = view_at(view, at)?;
         let (revision, mut output) = (view.revision(), Output::new(&context.worker));
         output.text(&format!("{{\"revision\":{revision},"));
         let deadline = Instant::now() + call.timeout();

@@ -177,6 +177,22 @@ impl Handle {
         into_view(self.call(caller, Operation::Read { consistency, level, scope }, timeout).await?)
     }
 
+    /// The consistency for a read at `revision`. Another member may have shown the client a
+    /// revision that this one has not applied yet. Only a linearizable read can tell that from a
+    /// future revision, because it waits for everything that the cluster has committed.
+    #[must_use]
+    #[inline]
+    pub fn consistency_at(
+        &self,
+        requested: Consistency,
+        revision: Option<Revision>,
+    ) -> Consistency {
+        match revision.is_some_and(|revision| revision > self.shared.state.revision()) {
+            true => Consistency::Linearizable,
+            false => requested,
+        }
+    }
+
     /// The limits for commands.
     #[must_use]
     pub fn limits(&self) -> &CommandLimits {

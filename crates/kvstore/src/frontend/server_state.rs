@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicBool, AtomicU16, AtomicU64};
 use raft::node::{Node, Term};
 use tokio::sync::Notify;
 
-use crate::store::FeatureLevel;
+use crate::store::{FeatureLevel, Revision};
 
 /// The state of a server. Each field is current, but the fields may be from consecutive turns of
 /// the event loop.
@@ -57,6 +57,8 @@ pub(crate) struct PublishedState {
     is_stopping: AtomicBool,
     is_removed: AtomicBool,
     is_quarantined: AtomicBool,
+    /// At most the revision of the store. It changes too often to wake the waiting tasks.
+    revision: AtomicU64,
     changed: Notify,
 }
 
@@ -86,6 +88,14 @@ impl PublishedState {
             }
             changed.await;
         }
+    }
+
+    pub(super) fn revision(&self) -> Revision {
+        Revision(self.revision.load(Acquire))
+    }
+
+    pub(crate) fn set_revision(&self, revision: Revision) {
+        self.revision.store(revision.0, Release);
     }
 
     pub(super) fn set_identity(&self, cluster_number: u64, member_number: u64) {

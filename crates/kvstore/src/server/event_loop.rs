@@ -217,6 +217,9 @@ impl EventLoop {
         if let Some(node) = server.local.node() {
             self.workers.state().update(node, server.local.level());
         }
+        if let Some(store) = server.local.store() {
+            self.workers.state().set_revision(store.revision());
+        }
         if let Some(auth) = server.local.store().map(Store::shared_auth)
             && !Arc::ptr_eq(auth, &self.auth)
         {

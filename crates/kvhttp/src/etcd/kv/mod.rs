@@ -11,7 +11,7 @@ use kvstore::Revision;
 use kvstore::config::HttpConfig;
 use kvstore::service::{Response, ResponseBody, Scope};
 use kvstore::store::command::SHORT_KEY_BYTES_MAX;
-use kvstore::store::nested::{NESTED_ITEMS_MAX, NestedTxn};
+use kvstore::store::nested::{NESTED_ITEMS_MAX, NestedTxn, Step};
 use kvstore::store::txn::TXN_LIST_MAX;
 use kvstore::store::upload::TxnPayload;
 use kvstore::store::{
@@ -52,9 +52,9 @@ pub(crate) fn routes(routes: &mut Routes) {
 async fn range(call: Call, range: RangeRequest) -> Result<KvReply, Status> {
     request::check_range(&range)?;
     let scope = request::keys(&range.key, &range.range_end).into();
-    let (view, header, mut in_flight) =
-        call.read_keys(consistency(range.serializable), scope).await?;
-    let revision = u64::try_from(range.revision).ok().filter(|it| *it > 0).map(Revision);
+    let revision = named_revision(range.revision);
+    let consistency = call.handle().consistency_at(consistency(range.serializable), revision);
+    let (view, header, mut in_flight) = call.read_keys(consistency, scope).await?;
     let read = evaluate(&call, Output::entry_count, move |work| {
         Output::range(header, &range, view.reading(revision)?, work)
     });
@@ -130,8 +130,13 @@ async fn txn(call: Call, DeepTxn(request): DeepTxn) -> Result<KvReply, Status> {
         return write_txn(&call, request, txn).await;
     }
     let scope = request::read_scope(&txn);
-    let (view, header, mut in_flight) =
-        call.read_keys(consistency(request::is_serializable(&request)), scope).await?;
+    let revisions = txn.steps().filter_map(|step| match step {
+        Step::Get { revision, .. } => named_revision(*revision),
+        _ => None,
+    });
+    let requested = consistency(request::is_serializable(&request));
+    let consistency = call.handle().consistency_at(requested, revisions.max());
+    let (view, header, mut in_flight) = call.read_keys(consistency, scope).await?;
     let read = evaluate(&call, Output::entry_count, move |work| {
         spend_on_items(&txn, work)?;
         let outcome = view.read_only_outcome(&txn, work)?;
@@ -184,6 +189,11 @@ async fn compact(call: Call, request: CompactionRequest) -> Result<CompactionRes
         }
         _ => Err(not_applied(&response)),
     }
+}
+
+/// The revision in a request, unless it stands for the current one.
+pub(super) fn named_revision(revision: i64) -> Option<Revision> {
+    u64::try_from(revision).ok().filter(|it| *it > 0).map(Revision)
 }
 
 fn consistency(is_serializable: bool) -> Consistency {

@@ -13,6 +13,7 @@ use tonic::Status;
 
 use super::signed;
 use crate::errors;
+use crate::etcd::kv::named_revision;
 use crate::pb::etcdserverpb::{HashKvRequest, HashKvResponse, HashRequest, HashResponse};
 use crate::rpc::Call;
 
@@ -37,7 +38,9 @@ pub(super) async fn hash(call: Call, _: HashRequest) -> Result<HashResponse, Sta
 /// Hashes the keys that exist at a revision, so the result does not depend on compactions.
 pub(super) async fn hash_kv(call: Call, request: HashKvRequest) -> Result<HashKvResponse, Status> {
     let turn = wait_for_turn(&call).await?;
-    let (view, header) = call.read(Consistency::Stale, Scope::Root).await?;
+    let revision = named_revision(request.revision);
+    let consistency = call.handle().consistency_at(Consistency::Stale, revision);
+    let (view, header) = call.read(consistency, Scope::Root).await?;
     let compact_revision = view.last_compaction().map_or(-1, |revision| signed(revision.0));
     let hash_revision = match request.revision {
         0 => signed(view.revision().0),
@@ -46,7 +49,8 @@ pub(super) async fn hash_kv(call: Call, request: HashKvRequest) -> Result<HashKv
     let hash = match u64::try_from(hash_revision) {
         Ok(revision) => {
             let view = View::clone(&view).at(Revision(revision)).map_err(errors::rejection)?;
-            compute(turn, move || view.hash_keys()).await?
+            let level = call.handle().state().level;
+            compute(turn, move || view.hash_keys(level)).await?
         }
         // etcd accepts a negative revision, at which no key exists.
         Err(_) => 0,

@@ -17,7 +17,7 @@ use crate::store::auth::{AuthError, Need};
 use crate::store::command::{CommandLimits, Invalid, is_extension};
 use crate::store::txn::Transaction;
 use crate::store::watch::WatchFilter;
-use crate::store::{FeatureLevel, HistoryPosition, Keys, View};
+use crate::store::{FeatureLevel, HistoryPosition, Keys, Revision, View};
 use crate::transport::command_buffer::CommandBuffer;
 use crate::wire::details::Details;
 use crate::wire::feed::FeedRequest;
@@ -236,6 +236,20 @@ impl Query {
             Query::Watch(filter, ..) => Need::Read(slice::from_ref(&filter.keys)),
         };
         view.authorize(caller, need)
+    }
+
+    /// The revision that it reads, if the client has chosen one.
+    #[inline]
+    pub(super) fn revision(&self) -> Option<Revision> {
+        match self {
+            Query::Scan(at, _) => at.as_ref().map(|at| at.revision),
+            Query::History(subject) => match &**subject {
+                QuerySubject::Key { revision, .. } => Some(*revision),
+                QuerySubject::Changes { through, .. } => *through,
+                QuerySubject::TxnResults { outcome, .. } => Some(outcome.revision),
+            },
+            _ => None,
+        }
     }
 
     /// The memory that it uses outside the table of requests.

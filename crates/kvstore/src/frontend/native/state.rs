@@ -119,8 +119,11 @@ impl Native {
         now: Duration,
     ) -> Result<(), ServiceError> {
         let Requests { pending, batch, commands } = &mut *self.requests.borrow_mut();
-        let Decoded { operation, query, route, timeout_ms } =
+        let Decoded { mut operation, query, route, timeout_ms } =
             decode(frame, client.level, self.handle.limits(), commands)?;
+        if let Operation::Read { consistency, .. } = &mut operation {
+            *consistency = self.handle.consistency_at(*consistency, query.revision());
+        }
         let (is_report, bytes) = match &operation {
             // Reports have a limit per connection, so that `status` works on an overloaded server.
             Operation::Admin(admin) if matches!(**admin, Admin::Inspect(_)) => (true, 0),
