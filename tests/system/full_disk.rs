@@ -138,9 +138,12 @@ fn full_of_keys() {
     for number in 0..written / 2 {
         cluster.kvctl(&["del", &format!("key-{number:04}")]).expect_code(0);
     }
-    eventually("the deleted keys' space to be used again", LIMIT, || set_works(&cluster));
-    let mut events = cluster.servers().iter().flat_map(|server| server.events().lines());
-    assert!(events.any(|line| line.contains("disk-compaction")), "the compaction is logged");
+    // A released log segment can admit a few writes before the history is compacted.
+    eventually("the deleted keys' space to be used again", LIMIT, || {
+        let mut events = cluster.servers().iter().flat_map(|server| server.events().lines());
+        let is_compacted = events.any(|line| line.contains("disk-compaction"));
+        set_works(&cluster).filter(|()| is_compacted)
+    });
     check_keys(&cluster, "key-", written / 2..written);
     expect_no_unfinished_files(&cluster);
     cluster.wait_until_level(LIMIT);
