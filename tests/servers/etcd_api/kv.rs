@@ -31,6 +31,7 @@ fn concurrent_puts_that_keep_their_values_wait_for_each_other_and_all_succeed() 
 #[test]
 fn a_member_that_lags_waits_for_a_committed_revision_in_every_api() {
     let mut cluster = Cluster::behind_proxies(PROGRAM, &Settings::default());
+    cluster.kill_all();
     cluster.servers().iter().for_each(|server| cluster.add_http_address(server.id()));
     cluster.start_all();
     cluster.servers().iter().for_each(|server| Gateway::of(server).wait_until_healthy());
