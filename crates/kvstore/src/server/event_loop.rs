@@ -214,19 +214,7 @@ impl EventLoop {
             // A new cluster gets its level at once, not with the next heartbeat.
             server.propose_maintenance(*now);
         }
-        if let Some(node) = server.local.node() {
-            self.workers.state().update(node, server.local.level());
-        }
-        if let Some(store) = server.local.store() {
-            self.workers.state().set_revision(store.revision());
-        }
-        if let Some(auth) = server.local.store().map(Store::shared_auth)
-            && !Arc::ptr_eq(auth, &self.auth)
-        {
-            self.auth = Arc::clone(auth);
-            server.recorder.set_auth(Arc::clone(auth));
-            self.workers.state().set_auth_enabled(auth.is_enabled());
-        }
+        self.publish_state(server);
         self.service.take_pinned_views().iter().for_each(|it| self.workers.before_compaction(it));
         if server.emit_node_events(events) {
             self.publish_identity(&server.local);
@@ -246,6 +234,21 @@ impl EventLoop {
             server.events.emit(&Event::LevelRaised { level: server.local.level() });
         }
         Ok((deadline, write_deferred))
+    }
+
+    /// Updates what the workers know without a request to the event loop.
+    fn publish_state(&mut self, server: &mut Server) {
+        let state = self.workers.state();
+        if let Some(node) = server.local.node() {
+            state.update(node, server.local.level());
+        }
+        let Some(store) = server.local.store() else { return };
+        state.set_revision(store.revision());
+        if !Arc::ptr_eq(store.shared_auth(), &self.auth) {
+            self.auth = Arc::clone(store.shared_auth());
+            server.recorder.set_auth(Arc::clone(&self.auth));
+            state.set_auth_enabled(self.auth.is_enabled());
+        }
     }
 
     /// A new server learns its number from the entry that has added it.
