@@ -1,5 +1,5 @@
 //! kvctl's own settings, such as the cache. They come from the file in `KVCTL_CONFIG` and from
-//! variables such as `KVCTL_LIMITS_CACHE`, and join the configuration that etcd's flags have filled.
+//! variables such as `KVCTL_LIMITS_CACHE`, and are added to the translation of etcd's flags.
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;
@@ -107,6 +107,8 @@ impl OwnSettings {
             let unknown = variables.keys().filter(|name| name.starts_with(&prefix));
             warnings.extend(unknown.map(|name| format!("{name} is not a setting of kvctl")));
         }
+        let for_tls = variables.keys().filter(|name| name.starts_with("KVCTL_TLS_"));
+        warnings.extend(for_tls.map(|name| format!("{name} is ignored; only flags configure TLS")));
         Ok(OwnSettings(settings))
     }
 

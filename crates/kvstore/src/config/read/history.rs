@@ -50,7 +50,8 @@ fn automatic(history: &Table<'_>) -> Result<HistoryConfig, ConfigError> {
 fn by_clients(history: &Table<'_>) -> Result<HistoryConfig, ConfigError> {
     if let Some(key) = history.entries.keys().find(|key| **key != "compaction") {
         let problem = format!("\"{key}\" has no effect with compaction = \"clients\"");
-        let remedy = "remove it; to bound the history, set `quota` in [limits]";
+        let remedy = "set compaction = \"auto\", or remove the key; `quota` in [limits] also \
+                      bounds the history";
         return Err(history.error(key, problem, remedy));
     }
     Ok(HistoryConfig {
