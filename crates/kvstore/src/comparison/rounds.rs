@@ -297,7 +297,8 @@ impl Comparison {
         let (mismatch, others) = (self.mismatch.as_ref()?, self.differs_from().join(", "));
         let advice = match mismatch.verdict {
             Verdict::Outvoted => {
-                "they have the majority, so replace this member while all other voters are running"
+                "they have the majority, so copy this member's directory, which may have writes \
+                 that they have lost, and replace this member while all other voters are running"
             }
             Verdict::Disputed { .. } => {
                 "no state has a majority, so start all voters; if you cannot, keep both sides \

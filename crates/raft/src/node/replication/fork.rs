@@ -4,6 +4,9 @@
 //!
 //! The server that notices may have the only copy of acknowledged writes. It keeps its log, and
 //! ignores all messages until it is restarted. Without a leader, it confirms no read.
+//!
+//! The check needs an entry of the leader with another term. A snapshot does not show the terms
+//! before it, and two histories may have used the same term, so neither case is found here.
 
 use std::iter::once;
 
