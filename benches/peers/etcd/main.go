@@ -26,8 +26,9 @@ Compares three kvctl servers with three etcd servers, and prints Markdown tables
 about 110 minutes and needs an idle machine with 16 GiB of memory, 25 GB of disk space and strace.
 Exits with code 1 if a measurement or a request failed.
 
-The sections capacity and archive fill kvctl alone with a large store. They run only if --only
-selects them, and the options that start with --capacity apply only to them.
+Four sections run only if --only selects them. capacity and archive fill kvctl alone with a large
+store, and take the options that start with --capacity. calls times every call, and takes those that
+start with --calls. connections restarts a server that has 12,000 clients.
 
 Options:
 `
@@ -71,9 +72,14 @@ func run() error {
 	if err != nil {
 		return err
 	}
+	calls, err := everyCall()
+	if err != nil {
+		return err
+	}
 	sections := plan(sizes)
 	if *only != "" || *list {
-		sections = append(sections, large.section(), large.archiveSection())
+		sections = append(sections, large.section(), large.archiveSection(), calls,
+			manyConnections())
 	}
 	sections, err = selectRows(sections)
 	if err != nil {

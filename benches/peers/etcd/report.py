@@ -20,6 +20,9 @@ LABELS = {
     "p99_ms": "p99, ms",
     "server_cpu_us": "server CPU, µs",
     "client_cpu_us": "client CPU, µs",
+    "server_cpu_s": "server CPU, s",
+    "client_cpu_s": "client CPU, s",
+    "resumed_percent": "watches resumed, %",
     "event_loop_cpu_us": "event loop CPU, µs",
     "puts_per_s": "puts/s",
     "put_p99_ms": "p99 of the puts, ms",
@@ -46,11 +49,13 @@ WIDE = {
     "cpu": (("ops_per_s", "server_cpu_us", "event_loop_cpu_us"),),
     "cli": (SPEED,),
     "tool": (SPEED,),
+    "calls": (("duration_s", "server_cpu_s"), ("client_cpu_s", "slowest_ms")),
 }
 # These sections have a line per figure.
 LONG = {
     "watch": ("delivered_percent", "puts_per_s", "p50_ms", "p99_ms", "put_p99_ms", *CPU),
     "list": ("duration_s", *CPU),
+    "connections": ("anonymous_mib", "resumed_percent", "duration_s", "server_cpu_s"),
     "kubernetes": ("ops_per_s", "server_cpu_us"),
     "failover": ("pause_ms", "slowest_ms", "failed_puts"),
     "footprint": (
@@ -138,7 +143,7 @@ def wide_table(results: Results, rows: Sequence[str], figures: Sequence[str]) ->
     lines = [[results.rows[row]["title"]] for row in rows]
     for figure in figures:
         systems = results.systems(rows, figure)
-        has_ratio = "etcd" in systems and figure != "client_cpu_us"
+        has_ratio = "etcd" in systems and not figure.startswith("client_cpu")
         head += [f"{system} {LABELS[figure]}" for system in systems] + ["ratio"] * has_ratio
         for row, line in zip(rows, lines, strict=True):
             line += [number(results.median(row, system, figure)) for system in systems]

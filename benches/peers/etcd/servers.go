@@ -67,7 +67,8 @@ func findSystems(rows []*row) (systems []system, err error) {
 
 // setup describes how a cluster differs from the default.
 type setup struct {
-	secure, slowDisk bool
+	// secure means TLS and auth.
+	secure, onlyTLS, slowDisk bool
 	// members is the number of servers. The default is 3.
 	members int
 	// kvctl has configuration lines by table, and etcd has flags.
@@ -129,8 +130,8 @@ func (s *servers) startCluster() (err error) {
 	if s.Name == etcd {
 		options.System = cluster.Etcd
 	}
-	if s.setup.secure {
-		options.TLS, options.Auth = cluster.ServerTLS, true
+	if s.setup.secure || s.setup.onlyTLS {
+		options.TLS, options.Auth = cluster.ServerTLS, s.setup.secure
 	}
 	if s.setup.slowDisk {
 		// With -D the server keeps its process id. strace stops a new thread at every system call
