@@ -1,8 +1,6 @@
 //! Keys and values are bytes. This file shows them on a terminal, where control characters must do
 //! no harm.
 
-use std::fmt::Write as _;
-
 /// The longest piece of a value that a table or a message shows.
 const SHOWN_CHARS_MAX: usize = 60;
 
@@ -12,17 +10,19 @@ const SHOWN_CHARS_MAX: usize = 60;
 pub fn visible(bytes: &[u8]) -> String {
     let mut text = String::with_capacity(bytes.len());
     for chunk in bytes.utf8_chunks() {
-        for character in chunk.valid().chars() {
-            if character.is_control() || character == '\\' {
-                text.extend(character.escape_default());
-            } else {
-                text.push(character);
+        let needs_escape = |character: char| character.is_control() || character == '\\';
+        for part in chunk.valid().split_inclusive(needs_escape) {
+            let mut plain = part.chars();
+            match plain.next_back().filter(|last| needs_escape(*last)) {
+                Some(last) => {
+                    text.push_str(plain.as_str());
+                    text.extend(last.escape_default());
+                }
+                None => text.push_str(part),
             }
         }
-        for byte in chunk.invalid() {
-            // Writing to a String cannot fail.
-            let _ = write!(text, "\\x{byte:02x}");
-        }
+        // The invalid bytes are not ASCII, so each becomes `\xNN`.
+        chunk.invalid().escape_ascii().for_each(|byte| text.push(byte.into()));
     }
     text
 }
