@@ -162,8 +162,8 @@ impl Table {
         self.etcd(Read, "Election/Leader", json!({ "name": base64("e") }), &["leader"]);
         self.etcd(Read, "Election/Observe", json!({ "name": base64("e") }), &["leader"]);
         self.etcd(Read, "Election/Campaign", campaign(), &NONE);
-        self.etcd(Read, "Maintenance/Hash", json!({}), &NONE);
-        self.etcd(Kind::Stale, "Maintenance/HashKV", json!({}), &NONE);
+        self.etcd(Kind::Metadata, "Maintenance/Hash", json!({}), &NONE);
+        self.etcd(Kind::Metadata, "Maintenance/HashKV", json!({}), &NONE);
         self.etcd(Read, "Maintenance/Snapshot", json!({}), &NONE);
     }
 

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use kvstore::Revision;
 use kvstore::service::Scope;
-use kvstore::store::{LoadError, View};
+use kvstore::store::{FeatureLevel, LoadError, View};
 use kvstore::wire::request::Consistency;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::task::spawn_blocking;
@@ -32,7 +32,12 @@ pub(super) async fn hash(call: Call, _: HashRequest) -> Result<HashResponse, Sta
     let state = call.handle().store(call.caller(), Consistency::Stale, call.timeout()).await;
     let (_, store) = state.map_err(errors::service)?;
     let header = call.header(call.handle().state().term, store.revision());
-    Ok(HashResponse { header, hash: compute(turn, move || store.try_hash()).await? })
+    // Below level 6, the result must equal that of members which run an earlier release.
+    let digest = move || match store.level() >= FeatureLevel::FENCES {
+        true => Ok(store.checksum_digest()),
+        false => store.try_hash(),
+    };
+    Ok(HashResponse { header, hash: compute(turn, digest).await? })
 }
 
 /// Hashes the keys that exist at a revision, so the result does not depend on compactions.
