@@ -8,7 +8,7 @@ use bytes::Bytes;
 use http::{Response, StatusCode};
 use kvstore::Revision;
 use kvstore::store::{
-    Content, FeatureLevel, HistoryPosition, KeyVersion, Keys, Order, PageBudget, Rejection,
+    Content, FeatureLevel, HistoryPosition, KeyVersion, Keys, Order, PageBudget, Record, Rejection,
     Unloaded, View,
 };
 use serde_json::{Map, Value};
@@ -29,6 +29,10 @@ const LIMIT_DEFAULT: u64 = 1000;
 
 /// A page ends with the item that reaches this size.
 const PAGE_BYTES: usize = 1 << 20;
+
+/// JSON needs at most this many bytes for one byte of text, and for the rest of an entry.
+const ESCAPED_BYTES_MAX: usize = 6;
+const FIELDS_BYTES_MAX: usize = 256;
 
 /// Looking at one key or version takes about as long as encoding this many bytes.
 const STEP_COST_BYTES: usize = 128;
@@ -56,6 +60,7 @@ pub(super) async fn list(context: &Context) -> Result<Response<ResponseBody>, Er
             if let Some(key) = previous
                 && (step.record.is_some() && page.is_full() || page.is_overdue())
             {
+                page.write_pending(context).await?;
                 return page.finish(Some(match delimiter {
                     Some(delimiter) => Position::at(key, step.key, delimiter),
                     None => Position::after(key, step.key),
@@ -67,22 +72,19 @@ pub(super) async fn list(context: &Context) -> Result<Response<ResponseBody>, Er
             if let Some(prefix) = delimiter.as_ref().and_then(|it| it.fold(step.key)) {
                 let mut item = Map::new();
                 json::json_bytes(&mut item, "prefix", prefix);
+                page.write_pending(context).await?;
                 page.push(item).await?;
                 // A new scan seeks past the prefix, so its other keys cost nothing.
                 unread = range.above_prefix(prefix);
                 break;
             }
-            let item = match (content, record.inline_entry()) {
-                (Content::KeysAndValues, None) => {
-                    let loaded = context.call.handle().load(Unloaded::version(record)).await?;
-                    json::entry(borrowed(&loaded), content)
-                }
-                (Content::KeysAndValues, Some(entry)) => json::entry(entry, content),
-                _ => json::entry(record.without_value(), content),
-            };
-            page.push(item).await?;
+            match content {
+                Content::KeysAndValues => page.push_record(context, record).await?,
+                _ => page.push(json::entry(record.without_value(), content)).await?,
+            }
         }
     }
+    page.write_pending(context).await?;
     page.finish(None)
 }
 
@@ -164,6 +166,10 @@ struct Page {
     count: u64,
     limit: u64,
     deadline: Instant,
+    /// The next items, whose values are loaded together. They cannot fill the page.
+    pending: Vec<Record>,
+    /// An upper bound of their encoded size.
+    pending_bytes: usize,
 }
 
 impl Page {
@@ -212,7 +218,19 @@ impl Page {
         output.text(&format!("{{\"revision\":{revision},"));
         let deadline = Instant::now() + call.timeout();
         let rev = cursor.as_ref().map_or(revision, |cursor| cursor.rev);
-        let page = Page { output, cluster, revision, rev, keys, count: 0, limit, deadline };
+        let (count, pending, pending_bytes) = Default::default();
+        let page = Page {
+            output,
+            cluster,
+            revision,
+            rev,
+            keys,
+            count,
+            limit,
+            deadline,
+            pending,
+            pending_bytes,
+        };
         Ok((page, DropOffThread::new(view), cursor.map(|cursor| cursor.position)))
     }
 
@@ -229,6 +247,28 @@ impl Page {
         self.output.text(if self.count == 0 { "" } else { "," });
         self.count += 1;
         self.output.object(item).await
+    }
+
+    /// Adds a key with its value. It is written at the latest when it may be the last of the page.
+    async fn push_record(&mut self, context: &Context, record: &Record) -> Result<(), Error> {
+        let bytes = record.key().len() + record.value_len();
+        self.pending_bytes += ESCAPED_BYTES_MAX * bytes + FIELDS_BYTES_MAX;
+        self.pending.push(record.clone());
+        if self.count + self.pending.len() as u64 >= self.limit
+            || self.output.len() + self.pending_bytes >= PAGE_BYTES
+        {
+            self.write_pending(context).await?;
+        }
+        Ok(())
+    }
+
+    async fn write_pending(&mut self, context: &Context) -> Result<(), Error> {
+        self.pending_bytes = 0;
+        let records = Unloaded::records(std::mem::take(&mut self.pending));
+        for entry in context.call.handle().load(records).await?.entries() {
+            self.push(json::entry(entry, Content::KeysAndValues)).await?;
+        }
+        Ok(())
     }
 
     fn finish(self, next: Option<Position>) -> Result<Response<ResponseBody>, Error> {
