@@ -286,7 +286,12 @@ impl Keyspace {
 
     /// Removes `key`, as one change of the next revision, and says whether it was there.
     pub(super) fn remove(&mut self, key: &[u8]) -> bool {
-        let Some(removed) = self.records.remove(key) else { return false };
+        self.records.remove(key).map(|removed| self.on_removed(removed)).is_some()
+    }
+
+    /// Accounts for a record that has left the tree.
+    fn on_removed(&mut self, removed: Record) {
+        let key = removed.key();
         self.counts.deletes += 1;
         self.quotas.on_change(key, removed.live_bytes(), 0);
         self.live_bytes -= removed.live_bytes();
@@ -298,13 +303,15 @@ impl Keyspace {
         if let Some(history) = self.history_mut() {
             history.record_delete(removed, revision);
         }
-        true
     }
 
-    /// Removes all keys of a range and says how many there were.
+    /// Removes all keys of a range, and returns their number.
     pub(super) fn remove_range(&mut self, range: &KeyRange) -> u64 {
-        let found: Vec<Record> = self.range(range).cloned().collect();
-        found.iter().filter(|record| self.remove(record.key())).count() as u64
+        let before = self.len();
+        while let Some(removed) = range.bounds().and_then(|it| self.records.remove_first_leaf(it)) {
+            removed.into_iter().for_each(|record| self.on_removed(record));
+        }
+        before - self.len()
     }
 
     /// Adds entries as they were, behind all that are there.

@@ -11,11 +11,14 @@
               out of bounds is a broken tree, and must end the server before it answers from it"
 )]
 
+use std::hint::black_box;
 use std::mem::discriminant;
+use std::ops::RangeBounds;
 use std::sync::Arc;
 
 use arrayvec::ArrayVec;
 
+use super::range::Bounds;
 use super::record::Record;
 
 mod count;
@@ -166,14 +169,39 @@ impl Tree {
     pub(super) fn remove(&mut self, key: &[u8]) -> Option<Record> {
         // A clone of the tree costs a copy only where something changes.
         self.get(key)?;
-        let removed = Node::remove(&mut self.root, key);
-        self.len -= u64::from(removed.is_some());
+        self.remove_from_leaf(key, |leaf, at| {
+            leaf.key_prefixes.remove(at);
+            leaf.records.remove(at)
+        })
+    }
+
+    /// Removes the first records of a range, as far as they are in one leaf.
+    pub(super) fn remove_first_leaf(&mut self, bounds: Bounds<'_>) -> Option<Records> {
+        let first = self.range(bounds).next()?.clone();
+        self.remove_from_leaf(first.key(), |leaf, at| {
+            black_box(leaf.records[at..].iter().fold(0, |sum, record| sum ^ record.touch()));
+            let is_inside = |record: &Record| RangeBounds::<[u8]>::contains(&bounds, record.key());
+            let count = leaf.records[at..].partition_point(is_inside);
+            let removed = leaf.records.drain(at..at + count).collect();
+            leaf.rebuild_key_prefixes();
+            removed
+        })
+    }
+
+    /// Lets `remove` take records from the leaf of a key that is there, and passes it that place.
+    fn remove_from_leaf<T>(
+        &mut self,
+        key: &[u8],
+        remove: impl FnOnce(&mut Leaf, usize) -> T,
+    ) -> Option<T> {
+        let (removed, count) = Node::remove(&mut self.root, key, remove)?;
+        self.len -= count;
         while let Node::Branch(branch) = self.root.as_ref()
             && branch.children.len() <= 1
         {
             self.root = branch.children.first().cloned().unwrap_or_default();
         }
-        removed
+        Some(removed)
     }
 
     /// The last record.
@@ -225,20 +253,24 @@ impl Node {
         branch.insert(last, split, NodePosition::Last)
     }
 
-    /// Removes a key that is there.
-    fn remove(node: &mut Arc<Node>, key: &[u8]) -> Option<Record> {
+    /// See [`Tree::remove_from_leaf`]. Also returns the number of removed records.
+    fn remove<T>(
+        node: &mut Arc<Node>,
+        key: &[u8],
+        remove: impl FnOnce(&mut Leaf, usize) -> T,
+    ) -> Option<(T, u64)> {
         match Arc::make_mut(node) {
             Node::Leaf(leaf) => {
-                let at = leaf.find(key).ok()?;
-                leaf.key_prefixes.remove(at);
-                Some(leaf.records.remove(at))
+                let (at, len) = (leaf.find(key).ok()?, leaf.records.len());
+                let removed = remove(leaf, at);
+                Some((removed, (len - leaf.records.len()) as u64))
             }
             Node::Branch(branch) => {
                 let at = branch.child_of(key);
-                let removed = Node::remove(&mut branch.children[at], key);
-                branch.total -= u64::from(removed.is_some());
+                let (removed, count) = Node::remove(&mut branch.children[at], key, remove)?;
+                branch.total -= count;
                 branch.tidy(at);
-                removed
+                Some((removed, count))
             }
         }
     }

@@ -1,5 +1,6 @@
 //! The records of a range, from both its ends.
 
+use std::hint::black_box;
 use std::ops::Bound;
 use std::ptr;
 
@@ -154,8 +155,12 @@ impl<'a> Cursor<'a> {
             Direction::Forward => Some(self.at + 1),
             Direction::Back => self.at.checked_sub(1),
         };
-        let is_there = next.is_some_and(|at| self.stand(at)) || self.step_leaf(direction);
-        assert!(is_there, "a range must end before the tree does");
+        if next.is_some_and(|at| self.stand(at)) {
+            return;
+        }
+        assert!(self.step_leaf(direction), "a range must end before the tree does");
+        // Adjacent keys are often far apart in memory. This loop lets their cache misses overlap.
+        black_box(self.leaf.records.iter().fold(0, |sum, record| sum ^ record.touch()));
     }
 
     fn is_at(&self, other: &Cursor<'_>) -> bool {

@@ -114,10 +114,12 @@ fn execute(tree: &mut Tree, model: &mut Model, step: Step) {
         }
         Step::Clear(key, count) => {
             let doomed: Vec<Vec<u8>> =
-                model.range(key..).take(count).map(|it| it.0.clone()).collect();
-            for key in doomed {
-                assert!(tree.remove(&key).is_some() && model.remove(&key).is_some());
-            }
+                model.range(key.clone()..).take(count).map(|it| it.0.clone()).collect();
+            let end = doomed.last().map_or(Bound::Excluded(&key[..]), |it| Bound::Included(it));
+            let bounds = (Bound::Included(&key[..]), end);
+            let removed = std::iter::from_fn(|| tree.remove_first_leaf(bounds)).flatten();
+            let expected = doomed.iter().filter_map(|key| model.remove_entry(key));
+            assert!(removed.map(|record| pair(&record)).eq(expected));
         }
     }
 }
