@@ -117,6 +117,12 @@ pub trait File: Send + Sync + fmt::Debug {
     /// Reads up to `buffer.len()` bytes; fewer is legal, zero means the end of the file.
     fn read_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<usize>;
 
+    /// Fills `buffer` if that needs no wait for the disk, and returns whether it has done so.
+    fn read_cached(&self, buffer: &mut [u8], offset: u64) -> bool {
+        let _ = (buffer, offset);
+        false
+    }
+
     /// Writes up to `buffer.len()` bytes; fewer is legal.
     fn write_at(&self, buffer: &[u8], offset: u64) -> io::Result<usize>;
 

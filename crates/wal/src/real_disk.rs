@@ -273,6 +273,13 @@ impl File for RealFile {
         self.file.read_at(buffer, offset)
     }
 
+    #[cfg(target_os = "linux")]
+    fn read_cached(&self, buffer: &mut [u8], offset: u64) -> bool {
+        let (bytes, flags) = (buffer.len(), rustix::io::ReadWriteFlags::NOWAIT);
+        let buffers = &mut [io::IoSliceMut::new(buffer)];
+        rustix::io::preadv2(&self.file, buffers, offset, flags) == Ok(bytes)
+    }
+
     fn write_at(&self, buffer: &[u8], offset: u64) -> io::Result<usize> {
         self.file.write_at(buffer, offset)
     }

@@ -21,7 +21,7 @@ impl Handle {
     where
         T: HasValues + Send + 'static,
     {
-        let unloaded = match unloaded.ready() {
+        let unloaded = match unloaded.without_wait() {
             Ok(complete) => return Ok(complete),
             Err(unloaded) => unloaded,
         };

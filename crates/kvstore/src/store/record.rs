@@ -228,6 +228,13 @@ impl Record {
         value.load_and_cache().map(LoadedRecord::of_piece).map_err(|it| LoadError::of(self, it))
     }
 
+    /// Like [`load_and_cache`](Self::load_and_cache), if that needs no wait for the disk.
+    pub(super) fn load_without_wait(&self) -> Option<LoadedRecord<'static>> {
+        let value = self.stored()?;
+        let piece = value.load_without_wait().inspect(|piece| value.offer_to_cache(piece))?;
+        Some(LoadedRecord::of_piece(piece))
+    }
+
     /// The length of the value, wherever it is.
     #[must_use]
     #[inline]

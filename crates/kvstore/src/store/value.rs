@@ -3,7 +3,7 @@
 //! A [`Record`] has its value inline, or a [stored](crate::value_files) one. Everything else about
 //! it, including the length of the value, is always in memory. A read therefore has two steps. It
 //! selects records and takes the values that are in memory, which cannot fail and does no I/O. It
-//! then loads the other values, which can fail and must not run on the thread of the event loop.
+//! then loads the other values, which can fail, and must not wait on the event loop's thread.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -178,6 +178,25 @@ impl<T> Unloaded<T> {
     /// Some values must be [loaded](Self::load).
     pub fn ready(self) -> Result<T, Unloaded<T>> {
         if self.wanted.records.is_empty() { Ok(self.selected) } else { Err(self) }
+    }
+
+    /// Like [`ready`](Self::ready), but one short value may come from the page cache. That read
+    /// costs much less than a hand-off to another thread.
+    ///
+    /// # Errors
+    /// Some values must be [loaded](Self::load).
+    pub fn without_wait(mut self) -> Result<T, Unloaded<T>>
+    where
+        T: HasValues,
+    {
+        if let [(position, record)] = self.wanted.records.as_slice()
+            && record.live_bytes() <= CACHED_RESULT_BYTES_MAX
+            && let Some(loaded) = record.load_without_wait()
+        {
+            self.selected.set_values(vec![(*position, loaded)]);
+            return Ok(self.selected);
+        }
+        self.ready()
     }
 
     /// Waits for the values that it lacks, and returns the complete result.

@@ -177,6 +177,15 @@ impl ValueFile {
         })
     }
 
+    /// The bytes at a place, if they can be turned into a value of `length` without any wait.
+    pub(super) fn cached_bytes(&self, place: &Place, length: u32) -> Option<Vec<u8>> {
+        if place.bytes != length {
+            self.dictionary.get()?;
+        }
+        let mut bytes = vec![0; place.bytes as usize];
+        self.attachment.read_cached(&mut bytes, place.offset.into()).then_some(bytes)
+    }
+
     fn read_unverified(
         &self,
         place: &Place,

@@ -156,6 +156,16 @@ impl StoredValue {
         read.map(|()| piece)
     }
 
+    /// Returns the piece of an intact value from the page cache. Any failure is left to
+    /// [`load`](Self::load), which starts the repair.
+    pub(crate) fn load_without_wait(&self) -> Option<Arc<[u8]>> {
+        let place =
+            self.with_state(|it| it.place.clone().filter(|_| it.health == Health::Intact))?;
+        let bytes = place.file.cached_bytes(&place, self.length)?;
+        let (piece, read) = self.read(&place, ReadFrom::Buffer(&bytes));
+        read.ok().map(|()| piece)
+    }
+
     /// Checks the copy that a restart would find. If it is damaged, so is the file from now on, and
     /// the next checkpoint replaces it.
     pub(crate) fn verify_file_copy(&self) -> io::Result<()> {

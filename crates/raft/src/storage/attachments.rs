@@ -467,6 +467,15 @@ impl Attachment {
         read_exact_at(self.0.open()?.as_ref(), buffer, offset)
     }
 
+    /// Like [`read_at`](Self::read_at), if the file is open and the page cache has the bytes.
+    /// Returns whether it has filled `buffer`.
+    #[must_use]
+    pub fn read_cached(&self, buffer: &mut [u8], offset: u64) -> bool {
+        // The lock is held while another thread opens the file.
+        let file = self.0.file.try_lock().ok().and_then(|file| file.clone());
+        file.is_some_and(|file| file.read_cached(buffer, offset))
+    }
+
     /// Like [`read_at`](Self::read_at), but reads what a restart would find under the file's name.
     ///
     /// # Errors

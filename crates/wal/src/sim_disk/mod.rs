@@ -321,6 +321,10 @@ impl SimFile {
 }
 
 impl File for SimFile {
+    fn read_cached(&self, buffer: &mut [u8], offset: u64) -> bool {
+        self.read_at(buffer, offset).is_ok_and(|bytes| bytes == buffer.len())
+    }
+
     fn read_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<usize> {
         self.medium()?.read(self.inode, buffer, offset)
     }

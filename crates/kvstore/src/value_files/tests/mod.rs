@@ -134,6 +134,17 @@ fn a_batch_fails_only_for_its_damaged_values_and_follows_those_that_move() {
     assert_eq!((read_all(&values, || {}), files.usage().damaged_values), (expected, 1));
 }
 
+#[test]
+fn a_load_without_a_wait_needs_an_open_file_and_an_intact_value() {
+    let directory = Directory::new(1000, 0);
+    let values = fill(&directory.files(), 0..10);
+    assert_eq!(values[9].load_without_wait(), None);
+    values[0].load().unwrap();
+    assert_eq!(values[9].load_without_wait().unwrap()[4..], random(9, 96));
+    directory.flip_last_bits();
+    assert!(values[9].load_without_wait().is_none() && values[9].load().is_err());
+}
+
 /// Writes a file with `bytes` as two values, and keeps only the first.
 fn keep_start(files: &Arc<ValueFiles>, bytes: &[u8], kept_bytes: usize) -> Arc<StoredValue> {
     let (kept, garbage) = bytes.split_at(kept_bytes);
