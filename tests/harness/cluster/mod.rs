@@ -192,7 +192,8 @@ impl Cluster {
     pub fn add_http_address(&self, id: &str) {
         let server = self.server(id);
         let text = std::fs::read_to_string(&self.config).expect("a configuration");
-        let line = format!("addr = \"{}\"\n", server.address());
+        // Behind a proxy, the server's own address is that of `listen`.
+        let line = format!(" = \"{}\"\n", server.address());
         let with_http = format!("{line}http = \"{}\"\n", Gateway::of(server).address);
         let written = std::fs::write(&self.config, text.replace(&line, &with_http));
         written.expect("a configuration can be written");

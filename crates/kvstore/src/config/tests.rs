@@ -265,8 +265,8 @@ fn the_default_quota_depends_on_who_compacts() {
     check_mistakes(&[
         (
             "[history]\ncompaction = \"clients\"\nage = \"1d\"",
-            "kv.toml:11: \"age\" has no effect with compaction = \"clients\"; remove it; to bound \
-             the history, set `quota` in [limits]",
+            "kv.toml:11: \"age\" has no effect with compaction = \"clients\"; set compaction = \
+             \"auto\", or remove the key; `quota` in [limits] also bounds the history",
         ),
         (
             "[history]\ncompaction = \"off\"",
