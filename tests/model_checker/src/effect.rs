@@ -75,7 +75,10 @@ pub(super) fn may_matter(
         Message::PreVoteRefused { campaign } => {
             receiver.floor < term || may_be_won(receiver, *campaign, bounds)
         }
-        Message::RepairRequest { .. } | Message::RepairResponse { .. } => true,
+        Message::RepairRequest { .. }
+        | Message::RepairResponse { .. }
+        | Message::DialsRequest
+        | Message::Dialed { .. } => true,
     }
 }
 

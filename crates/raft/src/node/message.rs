@@ -162,6 +162,15 @@ pub enum Message {
         /// The member.
         member: Member,
     },
+    /// "Which members have you reached at their addresses?"
+    DialsRequest,
+    /// The response to `DialsRequest`, one for each member that the sender has reached.
+    Dialed {
+        /// The member.
+        member: Member,
+        /// The start that was at its address.
+        nonce: u64,
+    },
 }
 
 /// Why a server campaigns.
@@ -201,6 +210,8 @@ impl Message {
             Message::PreVoteGrantedIfUnanimous { .. } => "PreVoteGrantedIfUnanimous",
             Message::VoteGrantedIfUnanimous => "VoteGrantedIfUnanimous",
             Message::StartRequest { .. } => "StartRequest",
+            Message::DialsRequest => "DialsRequest",
+            Message::Dialed { .. } => "Dialed",
         }
     }
 }

@@ -155,6 +155,8 @@ pub struct Node {
     first_commands: Vec<Payload>,
     /// The start from which the messages of each other server come.
     starts: BTreeMap<Member, Start>,
+    /// The nonce of the start that another server has reached at each voter's address.
+    dialed_by_others: BTreeMap<Member, u64>,
     /// How much longer a start that does not count is expected to be recorded.
     record_ticks_left: u32,
     /// A leader that lacked a committed entry. All messages are ignored from then on.
@@ -250,6 +252,9 @@ impl Node {
             Message::RepairResponse { entries, missing, compacted } => {
                 return self.on_repair_response(from, &entries, &missing, compacted);
             }
+            // A dial does not depend on the term either.
+            Message::DialsRequest => return self.on_dials_request(from),
+            Message::Dialed { member, nonce } => return self.on_dialed(member, nonce),
             message => message,
         };
         match &message {
@@ -356,7 +361,10 @@ impl Node {
             | Message::PreVoteGrantedIfUnanimous { .. }
             | Message::PreVoteRefused { .. } => {}
             // Answered before terms are compared.
-            Message::RepairRequest { .. } | Message::RepairResponse { .. } => {}
+            Message::RepairRequest { .. }
+            | Message::RepairResponse { .. }
+            | Message::DialsRequest
+            | Message::Dialed { .. } => {}
         }
     }
 

@@ -153,6 +153,7 @@ impl Node {
             first_commands: Vec::new(),
             forked_leader: None,
             starts: BTreeMap::new(),
+            dialed_by_others: BTreeMap::new(),
             record_ticks_left: 0,
             durability: Durability::restore(last.index, hard_state),
             role: Role::Follower(follower_of_nobody()),

@@ -94,6 +94,8 @@ fn check_envelope(envelope: &Envelope, me: Member) -> Result<(), &'static str> {
         | Message::VoteGrantedIfUnanimous
         | Message::VoteRefused
         | Message::StartRequest { .. }
+        | Message::DialsRequest
+        | Message::Dialed { .. }
         | Message::StaleTerm
         | Message::HeartbeatAck { .. }
         | Message::ReadIndexRequest { .. } => (Index(0), &[]),

@@ -88,6 +88,11 @@ pub enum MessageBody<'a> {
     StartRequest {
         member: Member,
     },
+    DialsRequest,
+    Dialed {
+        member: Member,
+        nonce: u64,
+    },
 }
 
 /// Entries follow each other, so only the first one's place is told, by `previous`.
@@ -149,6 +154,8 @@ impl<'m> MessageBody<'m> {
             }
             Message::VoteGrantedIfUnanimous => MessageBody::VoteGrantedIfUnanimous,
             Message::StartRequest { member } => MessageBody::StartRequest { member },
+            Message::DialsRequest => MessageBody::DialsRequest,
+            Message::Dialed { member, nonce } => MessageBody::Dialed { member, nonce },
             Message::VoteRefused => MessageBody::VoteRefused,
             Message::Append { previous, ref entries, commit, heartbeat_seq } => {
                 let entries = entries.iter().map(EntryBody::new).collect();
@@ -202,6 +209,8 @@ impl<'m> MessageBody<'m> {
             }
             MessageBody::VoteGrantedIfUnanimous => Message::VoteGrantedIfUnanimous,
             MessageBody::StartRequest { member } => Message::StartRequest { member },
+            MessageBody::DialsRequest => Message::DialsRequest,
+            MessageBody::Dialed { member, nonce } => Message::Dialed { member, nonce },
             MessageBody::VoteRefused => Message::VoteRefused,
             MessageBody::Append { previous, commit, heartbeat_seq, entries } => {
                 let mut index = previous.index;

@@ -15,7 +15,7 @@ pub fn envelope(envelope: &Envelope) -> String {
     let Envelope { from, to, term, message } = envelope;
     let details = match message {
         Message::PreVoteRequest { campaign, last } => format!("campaign={campaign} last={last}"),
-        Message::StartRequest { member } => member.id.to_string(),
+        Message::StartRequest { member } | Message::Dialed { member, .. } => member.id.to_string(),
         Message::PreVoteGranted { campaign }
         | Message::PreVoteGrantedIfUnanimous { campaign }
         | Message::PreVoteRefused { campaign } => {
@@ -31,6 +31,7 @@ pub fn envelope(envelope: &Envelope) -> String {
         Message::VoteGranted
         | Message::VoteGrantedIfUnanimous
         | Message::VoteRefused
+        | Message::DialsRequest
         | Message::StaleTerm => String::new(),
         Message::Append { previous, entries, commit, heartbeat_seq } => {
             let entries: Vec<String> = entries.iter().map(entry).collect();

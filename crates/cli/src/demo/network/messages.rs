@@ -113,6 +113,8 @@ fn kind_of(message: &Message) -> &'static str {
         Message::TimeoutNow { .. } => "timeout-now",
         Message::AppendAcceptedInPart { .. }
         | Message::StartRequest { .. }
+        | Message::DialsRequest
+        | Message::Dialed { .. }
         | Message::RepairRequest { .. }
         | Message::RepairResponse { .. }
         | Message::SnapshotRequest { .. } => "other",

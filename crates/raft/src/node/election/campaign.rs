@@ -122,6 +122,9 @@ impl Node {
             !configuration.voters().is_empty() && configuration.voting().all(granted);
         // A lost campaign ends with its timer, as an undecided one does.
         if !(is_unanimous && self.trusts_unanimity() || self.is_won(counts_me)) {
+            if is_unanimous {
+                self.request_dials();
+            }
             return;
         }
         let is_undialed = !configuration.quorum().has(counts_me);

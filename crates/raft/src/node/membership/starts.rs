@@ -13,7 +13,9 @@
 //!   it acknowledges. No other start of that member counts until the leader records that one.
 //! - **All voters agree,** and those that may be copies are no quorum by themselves. Any other
 //!   quorum then includes a voter that was not copied. This lets a cluster elect a leader if no
-//!   majority of its members can dial each other.
+//!   majority of its members can dial each other. A candidate that cannot dial a quorum asks those
+//!   voters whom they have dialed. Of any two that are connected, one has dialed the other, so at
+//!   most one of them remains that may be a copy.
 
 use std::sync::Arc;
 
@@ -157,13 +159,41 @@ impl Node {
     /// Whether the originals of the voters that may be copies cannot form a quorum. This server is
     /// no copy if it hears an undialed voter, because that voter has reached it at its address.
     pub(in crate::node) fn trusts_unanimity(&self) -> bool {
-        let may_be_copy = |voter: &Voter| {
-            self.starts.get(&voter.member).is_some_and(|it| !it.is_dialed)
-                && !self.counts(voter.member)
-        };
+        let may_be_copy = |voter: &Voter| self.may_be_copy(voter.member);
         let current = self.membership.current();
         let halves = [current.voters(), current.outgoing()];
         !halves.iter().any(|half| Quorum::new(half, &[]).has(may_be_copy))
+    }
+
+    fn may_be_copy(&self, member: Member) -> bool {
+        let is_reached =
+            |it: &Start| it.is_dialed || self.dialed_by_others.get(&member) == Some(&it.nonce);
+        self.starts.get(&member).is_some_and(|it| !is_reached(it)) && !self.counts(member)
+    }
+
+    /// Asks the voters that may be copies whom they have dialed. The next campaign uses the result.
+    /// The other voters are not asked, because they may run a release without this message.
+    pub(in crate::node) fn request_dials(&mut self) {
+        let voters = self.membership.current().voting().map(|voter| voter.member);
+        for member in Vec::from_iter(voters.filter(|it| self.may_be_copy(*it))) {
+            self.send(member, Message::DialsRequest);
+        }
+    }
+
+    /// Even a copy can report its dials, because it finds no other copy at a member's address.
+    pub(in crate::node) fn on_dials_request(&mut self, from: Member) {
+        let dialed = self.starts.iter().filter(|(member, it)| it.is_dialed && **member != from);
+        for (member, nonce) in Vec::from_iter(dialed.map(|(member, it)| (*member, it.nonce))) {
+            self.send(from, Message::Dialed { member, nonce });
+        }
+    }
+
+    pub(in crate::node) fn on_dialed(&mut self, member: Member, nonce: u64) {
+        let current = self.membership.current();
+        if self.starts.get(&member).is_some_and(|it| it.nonce == nonce) {
+            self.dialed_by_others.insert(member, nonce);
+            self.dialed_by_others.retain(|member, _| current.contains(*member));
+        }
     }
 
     /// Whether this server should let others campaign first, because a link to it or from it is

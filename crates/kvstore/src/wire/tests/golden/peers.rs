@@ -78,6 +78,8 @@ fn of_every_kind() -> Vec<(&'static str, Message)> {
             Message::VoteGrantedIfUnanimous,
         "start-request" Message::StartRequest { .. } =>
             Message::StartRequest { member: member("s2", 7) },
+        "dials-request" Message::DialsRequest => Message::DialsRequest,
+        "dialed" Message::Dialed { .. } => Message::Dialed { member: member("s2", 7), nonce: 300 },
     })
 }
 
