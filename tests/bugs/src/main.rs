@@ -153,13 +153,13 @@ fn select(all: Vec<Bug>, arguments: &Arguments) -> Result<Vec<Bug>, Trouble> {
     if let Some(name) = arguments.names.iter().find(|name| !is_there(name)) {
         return Err(Trouble(format!("there is no bug of the name {name}")));
     }
-    let (mut bugs, others): (Vec<Bug>, Vec<Bug>) = all.into_iter().partition(is_named);
+    let eligible = all.into_iter().filter(|bug| !arguments.searches || bug.noticed_by.is_none());
+    let (mut bugs, others): (Vec<Bug>, Vec<Bug>) = eligible.partition(is_named);
     match (arguments.some, &arguments.by) {
         (Some(count), Some(by)) => bugs.extend(hunt::choose(others, count, by)),
-        _ if bugs.is_empty() => bugs = others,
+        _ if arguments.names.is_empty() => bugs = others,
         _ => {}
     }
-    bugs.retain(|bug| !arguments.searches || bug.noticed_by.is_none());
     match arguments.part.zip(arguments.parts) {
         Some((part, parts)) => hunt::part_of(bugs, part, parts),
         None => Ok(bugs),
