@@ -265,14 +265,20 @@ impl World {
     /// server dials it.
     pub(super) fn must_be_met(&mut self, way: ConnectionKey, bytes: &BytesMut) -> bool {
         let (_, server) = way.0;
-        let it = &self.servers[server];
-        let (Some(host), Some(up)) = (it.host(), self.network.up(way)) else { return false };
-        if host.node.is_none()
+        if let Some(host) = self.servers[server].host().filter(|host| host.node.is_none())
             && let Some(network::Received::Peer(message)) = network::read(bytes.clone())
             && host.counts_unverified(&message)
         {
             return false;
         }
+        self.verify_caller(way)
+    }
+
+    /// Dials the caller of a connection if it must be verified. Returns whether it must.
+    pub(super) fn verify_caller(&mut self, way: ConnectionKey) -> bool {
+        let (_, server) = way.0;
+        let it = &self.servers[server];
+        let (Some(host), Some(up)) = (it.host(), self.network.up(way)) else { return false };
         let (number, place) = (up.number, it.known_peers.address_to_verify(&host, &up.caller));
         if place.is_some() && self.network.held_until(number).is_none() {
             self.network.hold(number, self.now() + VERIFY_TIMEOUT.as_micros() as u64);

@@ -68,6 +68,18 @@ impl World {
         Ok(())
     }
 
+    /// The address of a silent caller may have become known since its last message.
+    pub(super) fn verify_silent_callers(&mut self) {
+        for from in 0..self.servers.len() {
+            for to in self.others(from) {
+                let way = ((from, to), Purpose::Raft);
+                if self.network.up(way).is_some_and(|up| up.caller.is_duplex) {
+                    self.verify_caller(way);
+                }
+            }
+        }
+    }
+
     /// Begins to hear the caller of a connection that no dial has reached. False if it is refused.
     pub(super) fn admit_undialed(&mut self, way: ConnectionKey) -> Result<bool, Broken> {
         let ((from, server), _) = way;

@@ -55,6 +55,7 @@ impl World {
         (0..self.servers.len()).try_for_each(|server| self.check_log(server))?;
         self.settle_budget();
         self.set_replacements()?;
+        self.verify_silent_callers();
         self.record_starts();
         self.rejoin()?;
         if self.has_no_faults {

@@ -44,7 +44,8 @@ impl World {
     /// Sometimes copies a disk, or puts the copy back.
     pub(super) fn roll_back(&mut self) {
         let permille = self.plan.rollback_permille;
-        if permille == 0 || !self.rng.operator.permille(permille) {
+        // Like every other harm, it waits until the bootstrap no longer needs all founders.
+        if permille == 0 || !self.rng.operator.permille(permille) || !self.is_founded {
             return;
         }
         let mut servers = 0..self.servers.len();
