@@ -126,7 +126,9 @@ impl World {
             return true;
         };
         let is_running = |member: Member| self.servers.iter().any(|it| it.member() == member);
+        // Only another leader ends the record of this one, and a sole voter has no successor.
+        let can_end = |member| member != leader.me() || leader.configuration().voters().len() > 1;
         let mut starts = leader.configuration().starts().iter();
-        starts.any(|it| it.is_exclusive && is_running(it.member))
+        starts.any(|it| it.is_exclusive && is_running(it.member) && can_end(it.member))
     }
 }
