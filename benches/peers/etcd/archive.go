@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"kvctl/interop/internal/process"
+	"kvctl/interop/internal/procfs"
 )
 
 // archiveSection has the same store as the section capacity. Its files would not fit next to that.
@@ -58,7 +59,7 @@ func peakMemory(p *process.Process) <-chan float64 {
 	go func() {
 		peak := 0.0
 		for ; p.Running(); time.Sleep(20 * time.Millisecond) {
-			_, anonymous := memory(p.Pid())
+			_, anonymous := procfs.Memory(p.Pid())
 			peak = max(peak, anonymous)
 		}
 		result <- peak / mebibyte
@@ -78,9 +79,9 @@ func (s *servers) startBackup() (*process.Process, <-chan float64, error) {
 	}
 	s.cleanUp = append(s.cleanUp, p.Kill)
 	peak := peakMemory(p)
-	for start := time.Now(); !strings.Contains(read(log), "wrote a base"); {
+	for start := time.Now(); !strings.Contains(procfs.Read(log), "wrote a base"); {
 		if !p.Running() || time.Since(start) > operationLimit {
-			return nil, nil, fmt.Errorf("the backup wrote no base: %s", read(log))
+			return nil, nil, fmt.Errorf("the backup wrote no base: %s", procfs.Read(log))
 		}
 		time.Sleep(50 * time.Millisecond)
 	}
@@ -90,7 +91,7 @@ func (s *servers) startBackup() (*process.Process, <-chan float64, error) {
 // stopBackup fails if the backup has not kept up, or has warned of anything else.
 func (s *servers) stopBackup(p *process.Process) error {
 	err := p.Stop(time.Minute)
-	if log := read(s.path("backup.log")); strings.Contains(log, "warning") || !p.Wait().Success() {
+	if log := procfs.Read(s.path("backup.log")); strings.Contains(log, "warning") || !p.Wait().Success() {
 		return fmt.Errorf("the backup has failed: %s", log)
 	}
 	return err
@@ -122,7 +123,7 @@ func (s *servers) measureCommand(arguments ...string) (figures, error) {
 	defer time.AfterFunc(operationLimit, p.Kill).Stop()
 	peak := <-peakMemory(p)
 	if !p.Wait().Success() {
-		err = fmt.Errorf("kvctl %v: %s", arguments, read(log))
+		err = fmt.Errorf("kvctl %v: %s", arguments, procfs.Read(log))
 	}
 	return figures{"duration_s": time.Since(start).Seconds(), "command_anonymous_mib": peak}, err
 }

@@ -8,6 +8,8 @@ import (
 	"time"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"kvctl/interop/internal/procfs"
 )
 
 func manyConnections() *section {
@@ -56,7 +58,7 @@ func measureConnections(s *servers, count int) (figures, error) {
 		return nil, err
 	}
 	s.settle()
-	_, anonymous := memory(s.cluster.Pid(follower))
+	_, anonymous := procfs.Memory(s.cluster.Pid(follower))
 	s.cluster.Kill(follower)
 	err = each(count, 256, func(i int) error {
 		return errorOf(writer.Put(ctx, watchedKey(i), "x"))

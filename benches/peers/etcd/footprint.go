@@ -10,6 +10,8 @@ import (
 	"math"
 	"syscall"
 	"time"
+
+	"kvctl/interop/internal/procfs"
 )
 
 var footprintRate = flag.Int("footprint-rate", 700,
@@ -86,7 +88,7 @@ func (f footprint) measureLoad(s *servers) (figures, error) {
 	}
 	syscall.Sync()
 	from, err := s.position()
-	deviceFrom, deviceErr := deviceBytesWritten(s.cluster.Dir())
+	deviceFrom, deviceErr := procfs.DeviceBytesWritten(s.cluster.Dir())
 	if err = errors.Join(err, deviceErr); err != nil {
 		return nil, err
 	}
@@ -95,7 +97,7 @@ func (f footprint) measureLoad(s *servers) (figures, error) {
 	writes, err := f.run(s, math.Ceil(f.WritesSeconds/cycleSeconds)*cycleSeconds)
 	peak, seconds := stopSampling(), time.Since(start).Seconds()
 	syscall.Sync()
-	deviceUntil, deviceErr := deviceBytesWritten(s.cluster.Dir())
+	deviceUntil, deviceErr := procfs.DeviceBytesWritten(s.cluster.Dir())
 	until, positionErr := s.position()
 	if err = errors.Join(err, deviceErr, positionErr); err != nil {
 		return nil, err

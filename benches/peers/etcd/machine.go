@@ -9,12 +9,13 @@ import (
 	"os"
 	"path/filepath"
 	"runtime"
-	"strconv"
 	"strings"
 	"syscall"
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"kvctl/interop/internal/procfs"
 )
 
 type machine struct {
@@ -28,55 +29,25 @@ type machine struct {
 }
 
 func describeMachine(dir string) machine {
-	memoryKiB, _ := numberAfter(read("/proc/meminfo"), "MemTotal:")
-	loadAverage, _ := numberAfter(read("/proc/loadavg"), "")
-	_, cpu, _ := strings.Cut(lineAfter(read("/proc/cpuinfo"), "model name"), ": ")
+	memoryKiB, _ := procfs.NumberAfter(procfs.Read("/proc/meminfo"), "MemTotal:")
+	loadAverage, _ := procfs.NumberAfter(procfs.Read("/proc/loadavg"), "")
+	_, cpu, _ := strings.Cut(procfs.LineAfter(procfs.Read("/proc/cpuinfo"), "model name"), ": ")
 	m := machine{
 		CPU: cpu, Cores: runtime.NumCPU(), MemoryGiB: memoryKiB / (1 << 20),
-		Kernel: strings.TrimSpace(read("/proc/sys/kernel/osrelease")), LoadAverage: loadAverage,
+		Kernel: strings.TrimSpace(procfs.Read("/proc/sys/kernel/osrelease")), LoadAverage: loadAverage,
 	}
-	for line := range strings.Lines(read("/proc/self/mountinfo")) {
-		if mount, source, _ := strings.Cut(line, " - "); strings.Fields(mount)[2] == device(dir) {
+	for line := range strings.Lines(procfs.Read("/proc/self/mountinfo")) {
+		if mount, source, _ := strings.Cut(line, " - "); strings.Fields(mount)[2] == procfs.Device(dir) {
 			m.FileSystem = strings.Fields(source)[0]
 		}
 	}
 	return m
 }
 
-// read returns the content of a file, or nothing if it cannot be read.
-func read(path string) string {
-	text, _ := os.ReadFile(path)
-	return string(text)
-}
-
-// lineAfter returns the rest of the first line that starts with prefix.
-func lineAfter(text, prefix string) string {
-	for line := range strings.Lines(text) {
-		if rest, found := strings.CutPrefix(line, prefix); found {
-			return strings.TrimSpace(rest)
-		}
-	}
-	return ""
-}
-
-func numberAfter(text, prefix string) (float64, bool) {
-	word, _, _ := strings.Cut(lineAfter(text, prefix), " ")
-	number, err := strconv.ParseFloat(word, 64)
-	return number, err == nil
-}
-
 // mainThreadTime returns the CPU time of the first thread of a process, or 0 if it is unknown.
 func mainThreadTime(pid int) time.Duration {
-	nanoseconds, _ := numberAfter(read(fmt.Sprintf("/proc/%d/task/%[1]d/schedstat", pid)), "")
+	nanoseconds, _ := procfs.NumberAfter(procfs.Read(fmt.Sprintf("/proc/%d/task/%[1]d/schedstat", pid)), "")
 	return time.Duration(nanoseconds)
-}
-
-// memory returns the resident bytes of a process, and those of them that no file backs.
-func memory(pid int) (resident, anonymous float64) {
-	status := read(fmt.Sprintf("/proc/%d/status", pid))
-	resident, _ = numberAfter(status, "VmRSS:")
-	anonymous, _ = numberAfter(status, "RssAnon:")
-	return resident * 1024, anonymous * 1024
 }
 
 // allocatedBytes adds up the blocks below dir, without those in the directory except. It skips
@@ -108,25 +79,4 @@ func evict(dir string) error {
 		// The kernel evicts only clean pages.
 		return errors.Join(file.Sync(), unix.Fadvise(int(file.Fd()), 0, 0, unix.FADV_DONTNEED))
 	})
-}
-
-// device returns MAJOR:MINOR of the file system that contains path.
-func device(path string) string {
-	var stat syscall.Stat_t
-	if syscall.Stat(path, &stat) != nil {
-		return ""
-	}
-	return fmt.Sprintf("%d:%d", unix.Major(stat.Dev), unix.Minor(stat.Dev))
-}
-
-// deviceBytesWritten reads the counter of the block device that contains path. /proc/PID/io would
-// overstate small writes, because it counts whole folios.
-func deviceBytesWritten(path string) (float64, error) {
-	const sectorsWritten = 6
-	fields := strings.Fields(read("/sys/dev/block/" + device(path) + "/stat"))
-	if len(fields) <= sectorsWritten {
-		return 0, fmt.Errorf("%s is not on a block device; choose another --dir", path)
-	}
-	sectors, err := strconv.ParseFloat(fields[sectorsWritten], 64)
-	return sectors * 512, err
 }

@@ -15,6 +15,8 @@ import (
 	"strings"
 	"sync"
 	"time"
+
+	"kvctl/interop/internal/procfs"
 )
 
 type results struct {
@@ -59,7 +61,7 @@ func (s *system) identify() (err error) {
 		return nil
 	}
 	version, err := exec.Command(s.binary, "--version").Output()
-	s.Version = strings.Replace(lineAfter(string(version), ""), " Version:", "", 1)
+	s.Version = strings.Replace(procfs.LineAfter(string(version), ""), " Version:", "", 1)
 	return err
 }
 

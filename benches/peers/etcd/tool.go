@@ -12,6 +12,8 @@ import (
 	"strings"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+
+	"kvctl/interop/internal/procfs"
 )
 
 const rangeKey = "key"
@@ -62,8 +64,8 @@ func runTool(s *servers, arguments []string) (figures, error) {
 	if _, failures, found := strings.Cut(text, "Error distribution:"); found {
 		return nil, fmt.Errorf("requests failed: %s", failures)
 	}
-	rate, hasRate := numberAfter(text, "Requests/sec:")
-	p99, hasLatency := numberAfter(text, "99% in")
+	rate, hasRate := procfs.NumberAfter(text, "Requests/sec:")
+	p99, hasLatency := procfs.NumberAfter(text, "99% in")
 	if !hasRate || !hasLatency {
 		return nil, errors.New("the benchmark tool printed no results")
 	}

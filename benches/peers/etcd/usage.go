@@ -10,6 +10,8 @@ import (
 	"path/filepath"
 	"sync"
 	"time"
+
+	"kvctl/interop/internal/procfs"
 )
 
 // peaks has the highest values of any one server, in bytes. A directory is a log and a state.
@@ -29,7 +31,7 @@ func (s *servers) usage(member int) (now peaks) {
 		logDir = "member/wal"
 	}
 	logDir = filepath.Join(dir, logDir)
-	now.resident, now.anonymous = memory(s.cluster.Pid(member))
+	now.resident, now.anonymous = procfs.Memory(s.cluster.Pid(member))
 	now.log, now.state = allocatedBytes(logDir, ""), allocatedBytes(dir, logDir)
 	now.directory = now.log + now.state
 	return now
@@ -94,7 +96,7 @@ func (s *servers) metrics(names ...string) ([]float64, error) {
 		text, err := io.ReadAll(response.Body)
 		response.Body.Close()
 		for i, name := range names {
-			value, found := numberAfter(string(text), name+" ")
+			value, found := procfs.NumberAfter(string(text), name+" ")
 			if err != nil || !found {
 				return sums, errors.Join(fmt.Errorf("the metric %s is missing", name), err)
 			}

@@ -42,6 +42,8 @@ type controlPlane struct {
 	api
 	store     *cluster.Cluster
 	processes map[string]*process.Process
+	// flags has further arguments by program name. They override the usual ones.
+	flags map[string][]string
 }
 
 func (c *controlPlane) start(watchCache bool) error {
@@ -143,11 +145,15 @@ func (c *controlPlane) writeCredentials() error {
 }
 
 func (c *controlPlane) spawn(name string, args ...string) error {
-	program, err := filepath.Abs(filepath.Join(*binDir, name))
+	return c.spawnFrom(*binDir, name, args...)
+}
+
+func (c *controlPlane) spawnFrom(dir, name string, args ...string) error {
+	program, err := filepath.Abs(filepath.Join(dir, name))
 	if err != nil {
 		return err
 	}
-	command := exec.Command(program, args...)
+	command := exec.Command(program, append(args, c.flags[name]...)...)
 	command.Dir = c.store.Dir()
 	p, err := process.StartLogged(command, filepath.Join(c.store.Dir(), name+".log"))
 	if err == nil {

@@ -1,7 +1,7 @@
 // Command kubernetes tests kube-apiserver and kube-controller-manager on three servers of each
 // target, with and without the watch cache. With -kubeadm it tests the certificates of kubeadm.
 // With -scenario it tests kubeadm's static Pods, or the migration from etcd, on three nodes,
-// a restore from a continuous backup, or the quota of a prefix.
+// a restore from a continuous backup, the quota of a prefix, or the load of a large cluster.
 package main
 
 import (
@@ -24,10 +24,11 @@ var (
 	quick   = flag.Bool("quick", false, "use fewer objects, and do not limit the write pause")
 	kubeadm = flag.Bool("kubeadm", false, "use mutual TLS with kubeadm's certificates")
 
-	scenario = flag.String("scenario", "", "backup, quota, or manifest or migration (see kubernetes/nodes.sh)")
+	scenario = flag.String("scenario", "", "backup, quota, load, or manifest or migration (see kubernetes/nodes.sh)")
 	ballast  = flag.Int("ballast-mb", 0, "megabytes of other keys for the migration")
 	seed     = flag.Uint64("seed", 1, "seed for -prepare; 0 prepares all members, and damages nothing")
 	kubelet  = flag.String("kubelet", "", "run the static Pods of the node with this directory")
+	kwokDir  = flag.String("kwok", "", "directory of kwok and its stages, for the scenario load")
 )
 
 // suite is the state that the checks of one control plane share.
@@ -87,6 +88,11 @@ func main() {
 		if err != nil {
 			log.Fatal(err)
 		}
+	case *scenario == "load":
+		shared.Main(func(system cluster.System) error {
+			_, err := loadVariant.run(system)
+			return err
+		})
 	case *scenario != "":
 		log.Fatalf("unknown scenario %q", *scenario)
 	default:
