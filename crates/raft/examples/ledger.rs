@@ -372,7 +372,7 @@ impl StateMachine for Ledger {
     }
 
     fn write(image: Ledger, out: &mut dyn Write) -> io::Result<()> {
-        postcard::to_io(&image, out).map(drop).map_err(io::Error::other)
+        out.write_all(&postcard::to_vec(&image).map_err(io::Error::other)?)
     }
 
     fn restore(input: &mut dyn Read) -> io::Result<Ledger> {

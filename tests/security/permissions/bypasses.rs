@@ -150,7 +150,7 @@ pub(crate) fn indirect_reads_reveal_nothing(fixture: &mut Fixture) {
     // A cursor outside the permitted range must not widen it.
     for after in ["", "k/", "k/a", "k/aa", "k/b"] {
         let scan = scan(Selection::Prefix("k/a".into()), Some(after.into()));
-        let results = results("k/a", Some(after.into()).filter(|_| !after.is_empty()));
+        let results = results("k/a", (!after.is_empty()).then(|| after.into()));
         for response in [partial.response(fixture, &scan), partial.response(fixture, &results)] {
             let shown = format!("{response:?}");
             assert!(!matches!(response, Response::Error(_)) && !shown.contains("k/b"), "{shown}");

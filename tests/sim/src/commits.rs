@@ -50,7 +50,7 @@ impl World {
         let Some(process) = &servers[server].process else { return Ok(()) };
         let node = process.node();
         // One that was appended in this turn may have come after the commit.
-        let joint = Some(node.configuration()).filter(|_| in_force == before.1);
+        let joint = (in_force == before.1).then(|| node.configuration());
         let joint = joint.filter(|configuration| configuration.is_joint());
         let position = Position { index: commit, term: node.term() };
         checks.on_committed(node, known, joint, |voters| {

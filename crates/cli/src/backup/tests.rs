@@ -38,7 +38,7 @@ struct Memory {
 
 impl Memory {
     fn count_change(&self) -> Result<(), StorageError> {
-        let counted = self.changes_left.fetch_update(Relaxed, Relaxed, |it| it.checked_sub(1));
+        let counted = self.changes_left.try_update(Relaxed, Relaxed, |it| it.checked_sub(1));
         counted.map(drop).map_err(|_| StorageError { text: "crash".into(), is_transient: false })
     }
 }

@@ -57,7 +57,7 @@ pub(super) fn parse(words: &[OsString]) -> Result<(Action, Settings), Failure> {
                         utf8(words.next().ok_or_else(missing)?, &source)?
                     }
                 };
-                previous = Some(flag).filter(|_| attached.is_none());
+                previous = attached.is_none().then_some(flag);
                 settings.insert(Setting::parse(flag, text, source)?);
             }
         }

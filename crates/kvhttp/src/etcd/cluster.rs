@@ -55,7 +55,7 @@ async fn add(call: Call, request: MemberAddRequest) -> Result<MemberAddResponse,
     let is_implied = urls.as_slice().len() == 1
         && before.configuration.urls().is_empty()
         && before.members.iter().all(|it| it.peer_has_tls == first.has_tls);
-    let peer = (first, Some(urls).filter(|_| !is_implied && before.level >= FeatureLevel::LARGE));
+    let peer = (first, (!is_implied && before.level >= FeatureLevel::LARGE).then_some(urls));
     let role = if request.is_learner { ReservedRole::Learner } else { ReservedRole::Voter };
     let reserved = call.handle().reserve(call.caller(), peer, role, remaining(deadline)).await;
     let reserved = reserved.map_err(errors::service)?;

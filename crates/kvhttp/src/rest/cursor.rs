@@ -70,13 +70,13 @@ fn common_length(first: &[u8], second: &[u8]) -> usize {
 
 impl Cursor {
     pub(super) fn encode(&self) -> String {
-        BASE64_URL_SAFE_NO_PAD.encode(postcard::to_stdvec(self).unwrap_or_default())
+        BASE64_URL_SAFE_NO_PAD.encode(postcard::to_vec(self).unwrap_or_default())
     }
 
     pub(super) fn decode(text: &[u8]) -> Result<Cursor, Error> {
         let bytes = BASE64_URL_SAFE_NO_PAD.decode(text).map_err(|_| Cursor::invalid())?;
-        match postcard::take_from_bytes::<Cursor>(&bytes) {
-            Ok((cursor, [])) if cursor.is_valid() => Ok(cursor),
+        match postcard::from_bytes_exact::<Cursor>(&bytes) {
+            Ok(cursor) if cursor.is_valid() => Ok(cursor),
             _ => Err(Cursor::invalid()),
         }
     }

@@ -44,7 +44,7 @@ fn check_url(data: &[u8]) {
     }
     let encoded = percent_encode(data, NON_ALPHANUMERIC).to_string();
     let is_key = (1..=KEY_BYTES_MAX as usize).contains(&data.len());
-    assert_eq!(decode_key(&encoded).ok().as_deref(), Some(data).filter(|_| is_key));
+    assert_eq!(decode_key(&encoded).ok().as_deref(), is_key.then_some(data));
     let query = Query::parse(&format!("key={encoded}"), &["key"]).ok();
     assert_eq!(query.as_ref().and_then(|query| query.get("key")).map(Bytes::as_ref), Some(data));
 }
@@ -65,7 +65,7 @@ fn check_headers(data: &[u8]) {
         prefers_json(&headers);
         let Ok(preconditions) = Preconditions::parse(&headers) else { continue };
         for revision in 0..10 {
-            let found = Some(Revision(revision)).filter(|_| revision > 0);
+            let found = (revision > 0).then_some(Revision(revision));
             let proceeds = preconditions.evaluate(found) == Verdict::Proceed;
             let holds = |expected| {
                 let comparisons = preconditions.comparisons(&Bytes::new(), expected);
@@ -165,7 +165,7 @@ mod tests {
             };
             let cursor = Cursor { cluster: number, revision, rev: revision, keys, position };
             prop_assert_eq!(&Cursor::decode(cursor.encode().as_bytes()).unwrap(), &cursor);
-            let mut bytes = postcard::to_stdvec(&cursor).unwrap();
+            let mut bytes = postcard::to_vec(&cursor).unwrap();
             *at.get_mut(&mut bytes) = byte;
             check_parsers(&bytes);
         }

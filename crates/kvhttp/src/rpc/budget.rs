@@ -77,7 +77,7 @@ impl Reservation {
             let more = bytes - self.bytes;
             let limit = if bytes > SMALL_BYTES_MAX { bytes_max / 4 * 3 } else { *bytes_max };
             let grow = |used: usize| Some(used + more).filter(|used| *used <= limit);
-            used.fetch_update(Relaxed, Relaxed, grow).map_err(|_| errors::too_many_requests())?;
+            used.try_update(Relaxed, Relaxed, grow).map_err(|_| errors::too_many_requests())?;
         } else if bytes < self.bytes {
             used.fetch_sub(self.bytes - bytes, Relaxed);
         }

@@ -74,7 +74,7 @@ impl Tracer {
         let random = || getrandom::u64().ok().map(|number| number.max(1));
         let parent = head.get("traceparent").and_then(|it| Parent::parse(it.to_str().ok()?));
         let trace = match (&parent, u64::from(self.config.per_million)) {
-            (Some(parent), _) => Some(parent.trace).filter(|_| parent.is_sampled)?,
+            (Some(parent), _) => parent.is_sampled.then_some(parent.trace)?,
             (None, 0) => return None,
             (None, rate) => {
                 let low = random().filter(|number| number % 1_000_000 < rate)?;

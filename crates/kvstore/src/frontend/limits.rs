@@ -69,7 +69,7 @@ impl Permits {
 
     pub(crate) fn try_acquire(&self) -> Option<Permit> {
         let take = |taken: u32| (taken < self.count_max).then(|| taken + 1);
-        self.taken.fetch_update(Ordering::Relaxed, Ordering::Relaxed, take).ok()?;
+        self.taken.try_update(Ordering::Relaxed, Ordering::Relaxed, take).ok()?;
         Some(Permit(Arc::clone(&self.taken)))
     }
 }

@@ -1,8 +1,10 @@
 //! The glue between postcard and our buffers: encoding straight into a `BytesMut`, decoding that
 //! borrows from the input, and the one error that the decoders of commands and messages share.
 
+use std::convert::Infallible;
+
 use bytes::{BufMut, Bytes, BytesMut};
-use postcard::ser_flavors::{Flavor, Size};
+use postcard::ser_flavors::Flavor;
 use serde::de::{SeqAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serialize};
 use std::fmt;
@@ -67,18 +69,20 @@ struct Appending<'a>(&'a mut BytesMut);
 
 impl Flavor for Appending<'_> {
     type Output = ();
+    type PushError = Infallible;
+    type FinalizeError = Infallible;
 
-    fn try_push(&mut self, byte: u8) -> postcard::Result<()> {
+    fn try_push(&mut self, byte: u8) -> Result<(), Infallible> {
         self.0.put_u8(byte);
         Ok(())
     }
 
-    fn try_extend(&mut self, bytes: &[u8]) -> postcard::Result<()> {
+    fn try_extend(&mut self, bytes: &[u8]) -> Result<(), Infallible> {
         self.0.put_slice(bytes);
         Ok(())
     }
 
-    fn finalize(self) -> postcard::Result<()> {
+    fn finalize(self) -> Result<(), Infallible> {
         Ok(())
     }
 }
@@ -92,7 +96,7 @@ pub(crate) fn append<T: Serialize + ?Sized>(out: &mut BytesMut, value: &T) {
 
 /// The number of bytes that [`append`] writes for `value`.
 pub(crate) fn encoded_bytes<T: Serialize + ?Sized>(value: &T) -> usize {
-    postcard::serialize_with_flavor(value, Size::default()).unwrap_or(0)
+    postcard::serialized_size(value).unwrap_or(0)
 }
 
 /// Reads a `T` from the start of `input` and returns it with the bytes that follow it.
@@ -100,7 +104,8 @@ pub(crate) fn take<'a, T: Deserialize<'a>>(
     what: &'static str,
     input: &'a [u8],
 ) -> Result<(T, &'a [u8]), DecodeError> {
-    postcard::take_from_bytes(input).map_err(|error| DecodeError::malformed(what, error))
+    postcard::take_from_bytes(input)
+        .map_err(|error| DecodeError::malformed(what, format!("{error:?}")))
 }
 
 /// Reads a `T` that must fill `input` to its last byte.

@@ -66,7 +66,7 @@ impl Catalog {
 
     /// Writes all of it except the list of its files.
     pub(crate) fn write(&self, out: &mut dyn Write) -> io::Result<()> {
-        let encoded = postcard::to_stdvec(&(&self.header_sizes, &self.entries));
+        let encoded = postcard::to_vec(&(&self.header_sizes, &self.entries));
         out.write_all(&encoded.map_err(io::Error::other)?)
     }
 

@@ -210,7 +210,7 @@ pub(super) fn write_initial_cluster(
     initial_cluster: &InitialCluster,
 ) -> Result<(), DataDirError> {
     let written = replace_file(disk, INITIAL_CLUSTER, |file| {
-        let mut bytes = postcard::to_stdvec(initial_cluster).map_err(io::Error::other)?;
+        let mut bytes = postcard::to_vec(initial_cluster).map_err(io::Error::other)?;
         bytes.extend_from_slice(&crc32fast::hash(&bytes).to_le_bytes());
         if bytes.len() as u64 > INITIAL_CLUSTER_BYTES_MAX {
             let why = "the initial cluster configuration is too large";
@@ -400,5 +400,5 @@ pub(super) fn read_initial_cluster(disk: &dyn Disk) -> Result<InitialCluster, Da
     if crc32fast::hash(body) != u32::from_le_bytes(*checksum) {
         return Err(damaged("checksum mismatch"));
     }
-    postcard::from_bytes(body).map_err(|error| damaged(&error.to_string()))
+    postcard::from_bytes(body).map_err(|error| damaged(&format!("{error:?}")))
 }

@@ -84,7 +84,7 @@ impl UnreadableSegments {
             && header.starts_with(MAGIC)
             && version == VERSION
             && segments.len() == usize::from(count) * 8;
-        let numbers = segments.chunks_exact(8).filter_map(|it| it.try_into().ok());
+        let numbers = segments.as_chunks().0.iter().copied();
         is_whole.then(|| numbers.map(u64::from_le_bytes).collect())
     }
 }

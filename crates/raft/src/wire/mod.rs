@@ -111,8 +111,8 @@ impl Packet {
                 PacketBody::Bootstrap(*from, Box::new(status.clone()))
             }
         };
-        let mut bytes =
-            postcard::to_extend(&(VERSION, body), vec![0; HEADER_BYTES]).map_err(invalid)?;
+        let mut bytes = vec![0; HEADER_BYTES];
+        postcard::to_extend(&(VERSION, body), &mut bytes).map_err(invalid)?;
         check_size(bytes.len() as u64)?;
         let (header, content) = bytes.split_at_mut(HEADER_BYTES);
         header.copy_from_slice(&header_of(content));
@@ -134,7 +134,8 @@ impl Packet {
         if *version != VERSION {
             return Err(WireError::Version(*version));
         }
-        let (body, rest) = postcard::take_from_bytes(body).map_err(invalid)?;
+        let (body, rest) =
+            postcard::take_from_bytes(body).map_err(|error| invalid(format!("{error:?}")))?;
         if !rest.is_empty() {
             return Err(invalid(format!("{} unexpected bytes after the message", rest.len())));
         }

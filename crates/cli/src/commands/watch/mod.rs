@@ -78,7 +78,7 @@ impl Watch<'_> {
         while self.left > 0 {
             let events = self.next().await?;
             self.print_progress(&events).await?;
-            let resume = Some(events.revision).filter(|_| !std::mem::take(&mut is_initial));
+            let resume = (!std::mem::take(&mut is_initial)).then_some(events.revision);
             let Some(interval) = self.args.debounce else {
                 for change in events.changes {
                     self.run_command(Batch::of([change], self.args), resume).await?;

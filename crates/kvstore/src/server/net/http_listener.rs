@@ -108,7 +108,7 @@ impl BoundHttp {
         reception: &Rc<Reception>,
     ) -> Result<Record, ServeError> {
         let all = Vec::from_iter(self.listeners().map(|(address, _)| address));
-        let binary = Some(reception).filter(|_| !server.settings.config.node.clients_at_addr);
+        let binary = (!server.settings.config.node.clients_at_addr).then_some(reception);
         let port = binary.map_or(Port::Http, |_| Port::Clients);
         for BoundEndpoint { listeners, accepts, .. } in self.endpoints {
             for listener in listeners.listen()? {
@@ -197,7 +197,7 @@ impl Acceptor {
     ) {
         // Dropping them with this task ends the handshakes when the server stops.
         let mut handshakes = JoinSet::new();
-        for count in 1_u64.. {
+        for count in 1..=u64::MAX {
             if count.is_multiple_of(ACCEPTS_PER_TURN) {
                 yield_now().await;
             }

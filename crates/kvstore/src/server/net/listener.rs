@@ -79,7 +79,7 @@ async fn accept(
     NativeListener { socket: listener, accepts_plaintext_peers }: NativeListener,
 ) {
     let has_tls = reception.server.borrow().tls.is_some();
-    for count in 1_u64.. {
+    for count in 1..=u64::MAX {
         if has_tls && count.is_multiple_of(ACCEPTS_PER_TURN) {
             yield_now().await;
         }

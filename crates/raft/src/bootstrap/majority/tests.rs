@@ -38,7 +38,7 @@ impl Servers {
             }),
             None => self.all[from].bootstrap_status(),
         };
-        let decoded = postcard::from_bytes(&postcard::to_stdvec(&status).unwrap()).unwrap();
+        let decoded = postcard::from_bytes(&postcard::to_vec(&status).unwrap()).unwrap();
         assert_eq!(status, decoded);
         if from != to {
             self.all[to].record_status(member(from), decoded);

@@ -307,18 +307,17 @@ impl Configuration {
     #[must_use]
     pub fn encode(&self) -> Bytes {
         let ConfigurationParts { voters, outgoing, learners } = &self.parts;
+        let Configuration { parts, reservations, .. } = self;
         let encoded = if self.starts.is_some() {
-            let all = (&self.parts, &self.reservations, self.urls(), self.starts());
-            postcard::to_extend(&all, vec![Self::WITH_STARTS])
+            postcard::to_vec(&(Self::WITH_STARTS, parts, reservations, self.urls(), self.starts()))
         } else if self.urls.is_some() {
-            let all = (&self.parts, &self.reservations, self.urls());
-            postcard::to_extend(&all, vec![Self::WITH_URLS])
-        } else if self.reservations != Reservations::NONE {
-            postcard::to_extend(&(&self.parts, &self.reservations), vec![Self::WITH_RESERVATIONS])
+            postcard::to_vec(&(Self::WITH_URLS, parts, reservations, self.urls()))
+        } else if *reservations != Reservations::NONE {
+            postcard::to_vec(&(Self::WITH_RESERVATIONS, parts, reservations))
         } else if outgoing.is_empty() && learners.is_empty() {
-            postcard::to_extend(voters, vec![Self::VOTERS_ONLY])
+            postcard::to_vec(&(Self::VOTERS_ONLY, voters))
         } else {
-            postcard::to_extend(&self.parts, vec![Self::ALL_PARTS])
+            postcard::to_vec(&(Self::ALL_PARTS, parts))
         };
         // Writing plain data to a vector has no way to fail.
         encoded.unwrap_or_default().into()
@@ -329,7 +328,7 @@ impl Configuration {
     /// # Errors
     /// The bytes are not a configuration that this program understands.
     pub fn decode(bytes: &[u8]) -> Result<Self, ConfigurationError> {
-        let malformed = |error: postcard::Error| ConfigurationError::Malformed(error.to_string());
+        let malformed = |error| ConfigurationError::Malformed(format!("{error:?}"));
         let Some((&version, body)) = bytes.split_first() else {
             return Err(ConfigurationError::Malformed("it is empty".into()));
         };

@@ -185,7 +185,7 @@ impl SnapshotStore {
 
     /// The path of the parity of an intact snapshot, if it exists and does not match.
     pub(in crate::storage) fn damaged_parity(&self, stored: Stored) -> Option<String> {
-        let name = Some(stored.parity_name()).filter(|_| stored.origin == Origin::Own)?;
+        let name = (stored.origin == Origin::Own).then(|| stored.parity_name())?;
         let (parity, file) = (self.disk.open(&name).ok()?, self.disk.open(&stored.name()).ok()?);
         let matches = |parity: Vec<u8>| {
             let encoded = layout_of(&parity).map(|it| encode(file.as_ref(), it, &self.stop));

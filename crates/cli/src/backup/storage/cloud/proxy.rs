@@ -66,7 +66,7 @@ impl Proxy {
         if self.url.is_empty() || is_metadata_service || self.is_exception(uri) {
             return None;
         }
-        Matcher::builder().all(&self.url).build().intercept(uri)
+        Matcher::builder().all(&self.url).build_lossy().intercept(uri)
     }
 
     /// Whether `NO_PROXY` lists the host.
@@ -82,7 +82,7 @@ impl Proxy {
                 || entry.strip_suffix('*').is_some_and(|prefix| host.starts_with(prefix))
         };
         // It reveals a match only by not returning its proxy, for which any valid URL serves.
-        let matcher = Matcher::builder().all("proxy.invalid").no(entries.join(",")).build();
+        let matcher = Matcher::builder().all("proxy.invalid").no(entries.join(",")).build_lossy();
         entries.iter().any(is_wildcard_match) || matcher.intercept(uri).is_none()
     }
 }

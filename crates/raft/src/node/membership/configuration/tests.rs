@@ -90,7 +90,7 @@ fn neither_parts_nor_bytes_pass_the_limits() {
     let too_many = ConfigurationError::TooMany { members_max };
     assert_eq!(Configuration::new(voters(members_max + 1)), Err(too_many.clone()));
     let crowd: Vec<Voter> = voters(members_max + 1);
-    let bytes = postcard::to_extend(&crowd, vec![Configuration::VOTERS_ONLY]).unwrap();
+    let bytes = postcard::to_vec(&(Configuration::VOTERS_ONLY, crowd)).unwrap();
     assert_eq!(Configuration::decode(&bytes), Err(too_many));
 
     let at = |bytes: u32| Voter { member: member("s1", 1), address: "x".repeat(bytes as usize) };
@@ -103,7 +103,7 @@ fn neither_parts_nor_bytes_pass_the_limits() {
     let (member, bytes) = (member("s1", 1), u64::from(bytes_max) + 1);
     let too_long = ConfigurationError::Address { member, bytes, bytes_max };
     assert_eq!(Configuration::from_parts(parts.clone()), Err(too_long.clone()));
-    let bytes = postcard::to_extend(&parts, vec![Configuration::ALL_PARTS]).unwrap();
+    let bytes = postcard::to_vec(&(Configuration::ALL_PARTS, parts)).unwrap();
     assert_eq!(Configuration::decode(&bytes), Err(too_long));
 }
 
