@@ -35,8 +35,8 @@ clean_up() {
 }
 
 begin_run() {
-    python3 -c 'import sys; sys.exit(sys.version_info < (3, 9))' ||
-        die "the stages need Python 3.9 or later" "install the package python3"
+    python3 -c 'import sys; sys.exit(sys.version_info < (3, 15))' ||
+        die "the stages need Python 3.15 or later" "install it from https://www.python.org"
     git rev-parse HEAD >/dev/null || die "the stages need a git checkout" "use git clone"
     niceness=0
     mkdir -p "$LOGS"

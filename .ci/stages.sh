@@ -78,13 +78,13 @@ count_last_line() { tee -a /dev/stderr | tail -n 1 | sed 's/^/count: /'; }
 # Installs the system packages of the other stages.
 stage_tools() {
     install_packages strace valgrind btrfs-progs xfsprogs etcd-server faketime shellcheck chromium \
-        etcd-client iproute2 curl openssl python3-venv e2fsprogs
+        etcd-client iproute2 curl openssl e2fsprogs
 }
 
 # Installs the system packages of the release tier.
 stage_tools_release() {
     install_packages buildah debootstrap dpkg-dev jq lintian postgresql procps prometheus \
-        protobuf-compiler qemu-user systemd-container maven default-jdk-headless
+        protobuf-compiler qemu-user systemd-container
 }
 
 # Checks the formatting of the Rust code.
@@ -224,7 +224,7 @@ stage_backup_seaweedfs() {
 stage_backup_azurite() {
     local prefix=$CARGO_TARGET_DIR/tools/azurite
     has npm || skip "needs npm"
-    npm install --prefix "$prefix" --ignore-scripts --no-audit --no-fund azurite@3.37.0
+    npm install --prefix "$prefix" --ignore-scripts --no-audit --no-fund azurite@3.38.0
     back_up_to "$prefix/node_modules/.bin/azurite-blob"
 }
 
@@ -326,14 +326,14 @@ run_interop() { tests/interop/run "$1"; }
 
 run_fuzz() {
     local corpus=$CARGO_TARGET_DIR/fuzz/corpus/$1 tools=$CARGO_TARGET_DIR/tools
-    cargo +nightly --version || skip "needs a nightly compiler: run rustup toolchain install nightly"
-    export PATH=$PATH:$tools/bin
+    # The sanitizers are unstable options of the compiler.
+    export PATH=$PATH:$tools/bin RUSTC_BOOTSTRAP=1
     has cargo-fuzz || cargo install --locked --debug --root "$tools" cargo-fuzz@0.13.1
     # New inputs go into a copy, so that the corpus of the repository stays small.
     mkdir -p "$corpus"
     if [ -d "fuzz/corpus/$1" ]; then cp -r "fuzz/corpus/$1/." "$corpus"; fi
     if [ -f "fuzz/corpus/$1.hex" ]; then fuzz/corpus.py unpack "$1" "$corpus"; fi
-    cargo +nightly fuzz run --target-dir "$CARGO_TARGET_DIR/fuzz" --codegen-units 16 "$1" "$corpus" \
+    cargo fuzz run --target-dir "$CARGO_TARGET_DIR/fuzz" --codegen-units 16 "$1" "$corpus" \
         -- -max_len=4096 -max_total_time="${CI_FUZZ_SECONDS:-120}"
 }
 

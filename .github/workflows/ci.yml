@@ -14,7 +14,7 @@ jobs:
     timeout-minutes: 90
     # The stages install Debian packages, and some tests need mounts and loop devices.
     container:
-      image: rust:1.95-bookworm
+      image: rust:1.100-bookworm
       options: --privileged --volume /dev:/dev
     steps:
       - uses: actions/checkout@v4
@@ -27,7 +27,10 @@ jobs:
           cache: false
       - uses: actions/setup-node@v4
         with:
-          node-version: 20
+          node-version: 26
+      - uses: actions/setup-python@v5
+        with:
+          python-version-file: .python-version
       - uses: mamba-org/setup-micromamba@v2
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
       - run: rustup component add clippy rustfmt

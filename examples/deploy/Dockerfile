@@ -3,7 +3,7 @@
 #   docker build -f examples/deploy/Dockerfile -t kvctl:0.1.3 \
 #       --build-arg KVCTL_BUILD_COMMIT="$(git rev-parse --short=8 HEAD)" .
 
-FROM docker.io/library/rust:1.95-slim-bookworm AS build
+FROM docker.io/library/rust:1.100-slim-bookworm AS build
 WORKDIR /src
 COPY . .
 # The build context has no Git repository.

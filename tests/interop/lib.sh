@@ -45,7 +45,7 @@ digest() {
 }
 
 require_go() {
-    require go "install Go 1.26 or later"
+    require go "install Go 1.27 or later"
 }
 
 # build_go_module MODULE VERSION PROGRAM: builds the root package of MODULE.
@@ -82,7 +82,7 @@ all_etcds() {
 }
 
 build_venv() {
-    require python3 "install Python 3 with its venv module"
+    require python3 "install Python 3.15 with its venv module"
     python3 -m venv .
     bin/pip install --quiet --disable-pip-version-check "$@"
 }

@@ -22,9 +22,9 @@ require_chromium() {
 # Installs the packages of the lock file, unless that exact file was installed before.
 install_packages() {
     local installed=$UI_TESTS/node_modules/.installed-lock.json
-    require node "install Node.js 20 or later"
-    (($(node -p 'parseInt(process.versions.node)') >= 20)) ||
-        die "Node.js $(node --version) is too old" "install Node.js 20 or later"
+    require node "install Node.js 26 or later"
+    (($(node -p 'parseInt(process.versions.node)') >= 26)) ||
+        die "Node.js $(node --version) is too old" "install Node.js 26 or later"
     # The linter and the tests can start together, and `npm ci` first deletes all packages.
     (
         flock 3

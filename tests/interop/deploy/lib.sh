@@ -63,13 +63,9 @@ install_conda() {
         --channel conda-forge "$@"
 }
 
-# build_packages OPTION...: runs packaging/build, with a toolchain in the cache that has the sources
-# of the standard library.
+# build_packages OPTION...: runs packaging/build for static programs.
 build_packages() {
-    local rust
-    rust=$(cached rust-1.95.0 install_conda --no-deps \
-        {rust,rust-src,"rust-std-$(uname -m)-unknown-linux-gnu"}=1.95.0) || return
-    PATH=$rust/env/bin:$PATH KVCTL_BIN='' "$REPOSITORY/packaging/build" "$@"
+    KVCTL_BIN='' "$REPOSITORY/packaging/build" "$@"
 }
 
 # unpack ARCHIVE DIRECTORY

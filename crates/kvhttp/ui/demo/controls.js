@@ -27,7 +27,7 @@ export function createControls(id, commands) {
   const add = () => {
     const button = commandButton(commands);
     element.append(button.element);
-    return (/** @type {keyof HELP} */ label, /** @type {string | false} */ line) => {
+    return (/** @type {keyof typeof HELP} */ label, /** @type {string | false} */ line) => {
       const name = `${label}${label.endsWith("clock") ? " of" : ""} ${id}`;
       button.set(label, line, { "aria-label": name, title: HELP[label] });
     };
