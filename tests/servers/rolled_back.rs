@@ -13,7 +13,11 @@ const LIMIT: Duration = Duration::from_secs(60);
 const ALL: [&str; 3] = ["s1", "s2", "s3"];
 
 fn cluster(servers: u16) -> Cluster {
-    let extra = "[wal]\nsegment = \"8MiB\"\n".to_owned();
+    cluster_with(servers, "")
+}
+
+fn cluster_with(servers: u16, settings: &str) -> Cluster {
+    let extra = format!("{settings}[wal]\nsegment = \"8MiB\"\n");
     let mut cluster = Cluster::with(KVCTL, &Settings { servers, extra, ..Settings::default() });
     cluster.start_all();
     set(&cluster, "old");
@@ -196,7 +200,31 @@ fn one_of_two_servers_is_rolled_back_and_no_write_is_lost() {
 
 #[test]
 fn an_intact_server_keeps_the_writes_that_copies_of_running_servers_lack() {
-    let mut cluster = cluster(3);
+    expect_that_s3_keeps_its_writes(fork_without_s3(cluster(3)));
+}
+
+#[test]
+fn an_intact_server_refuses_a_snapshot_that_lacks_its_writes() {
+    let mut cluster = fork_without_s3(cluster_with(3, "[raft]\nsnapshot_every = \"64KiB\"\n"));
+    let large = "x".repeat(16_000);
+    let has_compacted = |cluster: &Cluster, id| {
+        let lines = cluster.server(id).events().lines();
+        let mut events = lines.iter().filter_map(|line| serde_json::from_str::<Value>(line).ok());
+        events.any(|it| it["event"] == "snapshot" && it["log_from"].as_u64() > Some(20))
+    };
+    eventually("the compaction of both logs", LIMIT, || {
+        cluster.kvctl(&["set", "large", &large, "--timeout", "60s"]).expect_code(0);
+        (has_compacted(&cluster, "s1") && has_compacted(&cluster, "s2")).then_some(())
+    });
+    for id in ["s1", "s2"] {
+        cluster.server_mut(id).stop();
+        cluster.start(id);
+    }
+    expect_that_s3_keeps_its_writes(cluster);
+}
+
+/// Leaves s3 stopped with a write that s1 and s2 have lost.
+fn fork_without_s3(mut cluster: Cluster) -> Cluster {
     cluster.transfer_leadership("s3");
     cluster.wait_until_level(LIMIT);
     for id in ["s1", "s2"] {
@@ -213,7 +241,10 @@ fn an_intact_server_keeps_the_writes_that_copies_of_running_servers_lack() {
         cluster.start(id);
     }
     assert_eq!(get(&cluster), "old\n");
+    cluster
+}
 
+fn expect_that_s3_keeps_its_writes(mut cluster: Cluster) {
     let address = cluster.server("s3").address();
     for _ in 0..2 {
         cluster.start("s3");

@@ -5,7 +5,7 @@ use std::io;
 
 use bytes::Bytes;
 
-use crate::node::{Configuration, Member, SnapshotId, SnapshotPoint};
+use crate::node::{Configuration, Member, Position, SnapshotId, SnapshotPoint};
 use crate::storage::state_machine::{BackgroundWork, SlowCommand, StateMachine};
 use crate::storage::{Lacking, SnapshotError, SnapshotStore};
 
@@ -24,7 +24,7 @@ pub struct JobDone<M: StateMachine> {
 
 pub(super) enum JobKind<M: StateMachine> {
     /// Writes the state as a snapshot.
-    Write { point: SnapshotPoint, image: M::Image },
+    Write { point: SnapshotPoint, terms: Vec<Position>, image: M::Image },
     /// Holds space for the next snapshot.
     ReserveSpace { bytes: u64 },
     /// Removes snapshots that are not needed, and holds space for the next one at once.
@@ -47,8 +47,9 @@ pub(super) enum JobKind<M: StateMachine> {
     BeginReceiving(SnapshotId),
     /// Writes a part of a snapshot that is being received.
     WritePiece { snapshot: SnapshotId, offset: u64, pieces: Vec<Bytes> },
-    /// Makes a state machine of a snapshot that was received, unless it lacks an attachment.
-    FinishReceiving(SnapshotId),
+    /// Makes a state machine of a snapshot that was received, unless it lacks an attachment, or
+    /// its log lacked the entry that this server has committed.
+    FinishReceiving { snapshot: SnapshotId, committed: Position },
     /// Verifies an attachment that was received, and gives it its name.
     FinishAttachment(SnapshotId),
     /// Writes attachments between snapshots.
@@ -73,6 +74,7 @@ pub(super) enum JobResult<M: StateMachine> {
     },
     AttachmentChunkRead(Member, SnapshotId, u64, Option<Vec<u8>>),
     Lacks(SnapshotId, Lacking),
+    Forked(SnapshotId),
     AttachmentFinished(SnapshotId, Result<(), SnapshotError>),
     BackgroundDone(io::Result<()>),
     Begun(SnapshotId, Result<u64, SnapshotError>),
@@ -98,7 +100,10 @@ impl<M: StateMachine> Job<M> {
     pub fn run(self) -> JobDone<M> {
         let Self { store, kind } = self;
         let result = match kind {
-            JobKind::Write { point, image } => JobResult::Written(store.write::<M>(&point, image)),
+            JobKind::Write { point, terms, image } => {
+                let store = store.recording_terms(terms, point.position);
+                JobResult::Written(store.write::<M>(&point, image))
+            }
             JobKind::ReserveSpace { bytes } => JobResult::SpaceReserved(store.reserve_space(bytes)),
             JobKind::Prune { needed, reserve_bytes } => {
                 // What stays is removed with the next one.
@@ -127,7 +132,12 @@ impl<M: StateMachine> Job<M> {
                 let written = store.write_piece(snapshot, offset, &pieces);
                 JobResult::PieceWritten(snapshot, end, written)
             }
-            JobKind::FinishReceiving(snapshot) => match store.begin_attachment(snapshot) {
+            JobKind::FinishReceiving { snapshot, committed }
+                if store.lacks_entry(snapshot, committed) =>
+            {
+                JobResult::Forked(snapshot)
+            }
+            JobKind::FinishReceiving { snapshot, .. } => match store.begin_attachment(snapshot) {
                 Ok(None) => JobResult::Restored(snapshot, store.finish_receiving(snapshot)),
                 Ok(Some(lacking)) => JobResult::Lacks(snapshot, lacking),
                 Err(error) => JobResult::Restored(snapshot, Err(error)),

@@ -83,7 +83,8 @@ impl<M: StateMachine> Snapshots<M> {
     /// Jobs may run in any order, so one that must not be overtaken is waited for: a snapshot that
     /// is received again gets the name that it had before, which a late discard would remove.
     fn take_job(&mut self) -> Option<Job<M>> {
-        if self.discarding > 0 && matches!(self.jobs.front(), Some(JobKind::FinishReceiving(_))) {
+        if self.discarding > 0 && matches!(self.jobs.front(), Some(JobKind::FinishReceiving { .. }))
+        {
             return None;
         }
         let kind = self.jobs.pop_front()?;
@@ -217,9 +218,9 @@ impl<M: StateMachine> Replica<M> {
     pub(super) fn begin_snapshot(&mut self, point: SnapshotPoint) {
         match &self.machine {
             Some(machine) => {
-                let image = machine.image();
+                let (image, terms) = (machine.image(), self.node.term_starts().to_vec());
                 self.snapshots.space.is_unsettled = true;
-                self.snapshots.jobs.push_back(JobKind::Write { point, image });
+                self.snapshots.jobs.push_back(JobKind::Write { point, terms, image });
             }
             None => self.node.on_snapshot_failed(),
         }
@@ -256,7 +257,8 @@ impl<M: StateMachine> Replica<M> {
                     snapshots.jobs.push_back(JobKind::WritePiece { snapshot, offset, pieces });
                 }
                 ReceiverAction::Restore(snapshot) => {
-                    snapshots.jobs.push_back(JobKind::FinishReceiving(snapshot));
+                    let committed = self.node.last_committed();
+                    snapshots.jobs.push_back(JobKind::FinishReceiving { snapshot, committed });
                 }
                 ReceiverAction::FinishAttachment(file) => {
                     snapshots.jobs.push_back(JobKind::FinishAttachment(file));
@@ -300,6 +302,11 @@ impl<M: StateMachine> Replica<M> {
             JobResult::Lacks(snapshot, lacking) => {
                 let actions = self.snapshots.receiver.on_lacking(snapshot, lacking);
                 self.execute_receiver_actions(actions);
+            }
+            JobResult::Forked(snapshot) => {
+                if let Some(sender) = self.snapshots.receiver.end(snapshot) {
+                    self.node.refuse_fork(sender);
+                }
             }
             JobResult::AttachmentFinished(file, Ok(())) => {
                 let action = self.snapshots.receiver.on_attachment_finished(file);

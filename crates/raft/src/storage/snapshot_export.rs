@@ -288,8 +288,14 @@ impl SnapshotFile {
         let state_offset = self.header.state_offset();
         for (place, which) in [(0, "first"), (bytes.saturating_sub(SECTOR), "second")] {
             let told = match SnapshotHeader::read_at(self.file.as_ref(), place, bytes) {
-                Ok(HeaderStatus::Whole(header)) if header == self.header => continue,
-                Ok(HeaderStatus::Whole(_)) => "it differs from the other header".to_string(),
+                // A transfer can take the two copies from servers that know different terms.
+                Ok(HeaderStatus::Whole(mut header)) => {
+                    header.terms.clone_from(&self.header.terms);
+                    if *header == self.header {
+                        continue;
+                    }
+                    "it differs from the other header".to_string()
+                }
                 Ok(HeaderStatus::Version(version)) => format!("unsupported version {version}"),
                 Err(what) => what,
             };

@@ -7,7 +7,8 @@
 //!   0  magic "KVCTLSNP"      8  version u16       10  state version u16
 //!  12  configuration bytes u32
 //!  16  index u64            24  term u64          32  file bytes u64
-//!  40  state bytes u64      48  hash [u8; 16]     64  block bytes u32   68  zeros
+//!  40  state bytes u64      48  hash [u8; 16]     64  block bytes u32
+//!  68  up to 27 terms, ascending, each as the index u64 of its first entry and the term u64; zeros
 //! 508  crc32 of the 508 before it
 //! configuration: its bytes, zeros up to a multiple of 512 less 4, crc32 of all before it
 //! blocks, all but the last of the same size: crc32 over (u64 number from 0, content), content
@@ -18,8 +19,9 @@
 //! each its hash `[u8; 16]` and its size u64.
 //!
 //! The hash is the first half of the BLAKE3 over index, term, the configuration with its length,
-//! and the state. Equal states make equal files. The header comes last, when all else is synced; a
-//! file is a snapshot once it has its name.
+//! and the state. Equal states make equal files, except for the list of terms: it has the latest
+//! ones that the writer knows, and earlier releases ignore it. The header comes last, when all else
+//! is synced; a file is a snapshot once it has its name.
 
 use std::io::{self, Write};
 use std::ops::RangeInclusive;
@@ -41,6 +43,8 @@ const WITH_ATTACHMENTS: u16 = 4;
 /// The same layout with state version 0. Such states are written in it: the first release reads it.
 const UNVERSIONED_STATE: u16 = 2;
 pub(super) const SECTOR: u64 = 512;
+/// The number of terms that fit into a header.
+pub(super) const TERMS_MAX: usize = 27;
 /// The sizes that a block may have, with its checksum.
 const BLOCK_BYTES: RangeInclusive<u32> = 64..=1 << 20;
 /// Configurations are small; a longer one is none.
@@ -119,6 +123,7 @@ pub(crate) struct SnapshotHeader {
     pub(super) block_bytes: u32,
     pub(super) state_version: u16,
     pub(super) has_attachments: bool,
+    pub(super) terms: Vec<Position>,
 }
 
 impl SnapshotHeader {
@@ -146,6 +151,8 @@ impl SnapshotHeader {
         }
         header.extend_from_slice(&hash);
         header.extend_from_slice(&self.block_bytes.to_le_bytes());
+        let terms = self.terms.iter().flat_map(|first| [first.index.0, first.term.0]);
+        header.extend(terms.flat_map(u64::to_le_bytes));
         header.resize(to_size(SECTOR) - 4, 0);
         let checksum = crc32fast::hash(&header);
         header.extend_from_slice(&checksum.to_le_bytes());
@@ -197,7 +204,7 @@ impl SnapshotHeader {
         }
         for place in places {
             match Self::read_at(file, place, bytes) {
-                Ok(HeaderStatus::Whole(header)) => return Ok(header),
+                Ok(HeaderStatus::Whole(header)) => return Ok(*header),
                 Ok(HeaderStatus::Version(version)) => {
                     return Err(SnapshotError::Version { path: path.to_string(), version });
                 }
@@ -236,19 +243,26 @@ impl SnapshotHeader {
         }
         let encoded = body.get(..to_size(raw.configuration_bytes.into())).unwrap_or_default();
         let configuration = Configuration::decode(encoded).map_err(|error| error.to_string())?;
-        let RawHeader { id, state_bytes, block_bytes, state_version, .. } = raw;
-        let has_attachments = raw.version == WITH_ATTACHMENTS;
-        let header =
-            Self { id, configuration, state_bytes, block_bytes, state_version, has_attachments };
+        let RawHeader { id, state_bytes, block_bytes, state_version, terms, version, .. } = raw;
+        let has_attachments = version == WITH_ATTACHMENTS;
+        let header = Self {
+            id,
+            configuration,
+            state_bytes,
+            block_bytes,
+            state_version,
+            has_attachments,
+            terms,
+        };
         match header.file_bytes() == Some(bytes) {
-            true => Ok(HeaderStatus::Whole(header)),
+            true => Ok(HeaderStatus::Whole(Box::new(header))),
             false => Err("its length fields are inconsistent".into()),
         }
     }
 }
 
 pub(super) enum HeaderStatus {
-    Whole(SnapshotHeader),
+    Whole(Box<SnapshotHeader>),
     Version(u16),
 }
 
@@ -259,6 +273,7 @@ struct RawHeader {
     id: SnapshotId,
     state_bytes: u64,
     block_bytes: u32,
+    terms: Vec<Position>,
 }
 
 /// The file size that a header states, or `None` if `head` does not start with an intact header.
@@ -274,14 +289,20 @@ fn decode_header(header: &[u8; 512]) -> Option<RawHeader> {
     let number = |offset: usize| -> Option<u64> {
         Some(u64::from_le_bytes(body.get(offset..offset + 8)?.try_into().ok()?))
     };
-    let position = Position { index: Index(number(16)?), term: Term(number(24)?) };
+    let position = |at| Some(Position { index: Index(number(at)?), term: Term(number(at + 8)?) });
+    let terms = (0..TERMS_MAX).map_while(|number| position(68 + 16 * number));
     Some(RawHeader {
         version: u16::from_le_bytes(body.get(8..10)?.try_into().ok()?),
         state_version: u16::from_le_bytes(body.get(10..12)?.try_into().ok()?),
         configuration_bytes: u32::from_le_bytes(body.get(12..16)?.try_into().ok()?),
-        id: SnapshotId { position, bytes: number(32)?, hash: body.get(48..64)?.try_into().ok()? },
+        id: SnapshotId {
+            position: position(16)?,
+            bytes: number(32)?,
+            hash: body.get(48..64)?.try_into().ok()?,
+        },
         state_bytes: number(40)?,
         block_bytes: u32::from_le_bytes(body.get(64..68)?.try_into().ok()?),
+        terms: terms.take_while(|first| first.index > Index(0)).collect(),
     })
 }
 
@@ -363,6 +384,10 @@ impl StateWriter {
         self.header.state_version = version;
     }
 
+    pub(super) fn set_terms(&mut self, terms: Vec<Position>) {
+        self.header.terms = terms;
+    }
+
     /// Lists the attachments of the state, before any of it is written.
     pub(super) fn list(&mut self, attachments: &[Attachment]) -> io::Result<()> {
         self.header.has_attachments = !attachments.is_empty();
@@ -385,6 +410,7 @@ impl StateWriter {
             block_bytes,
             state_version: 0,
             has_attachments: false,
+            terms: Vec::new(),
         };
         Self {
             file,

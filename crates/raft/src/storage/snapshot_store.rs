@@ -30,12 +30,15 @@ use crate::node::{Configuration, Index, Position, SnapshotId, SnapshotPoint, Ter
 use crate::storage::state_machine::StateMachine;
 
 mod attached;
+mod options;
 mod parity;
 pub(super) mod staging;
+mod terms;
 #[cfg(test)]
 mod tests;
 
 pub(crate) use attached::Lacking;
+pub use options::SnapshotOptions;
 
 /// Where a snapshot comes from. Only an own one proves that the log once reached its position.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -120,34 +123,6 @@ fn check_applied(machine: &impl StateMachine, expected: Index) -> io::Result<()>
     )))
 }
 
-/// How snapshots are written and sent.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct SnapshotOptions {
-    /// What one checksum covers, and the most that is sent again of what was received already.
-    pub block_bytes: u32,
-    /// How much is written between two syncs: a sync of the log may wait for one such piece.
-    pub piece_bytes_max: u64,
-    /// How much of a snapshot a receiver lets come before it is on its disk.
-    pub window_bytes: u64,
-    /// How much is sent in one message.
-    pub chunk_bytes_max: u64,
-    /// The most that is sent per heartbeat, to all followers together. Below that, the rate follows
-    /// the commit latency.
-    pub bytes_per_heartbeat: u64,
-}
-
-impl Default for SnapshotOptions {
-    fn default() -> Self {
-        Self {
-            block_bytes: 64 << 10,
-            piece_bytes_max: 256 << 10,
-            window_bytes: 24 << 20,
-            chunk_bytes_max: 256 << 10,
-            bytes_per_heartbeat: u64::MAX,
-        }
-    }
-}
-
 /// The version of a state, and its attachments.
 type Head<'a> = (u16, &'a [Attachment]);
 
@@ -163,13 +138,15 @@ pub struct SnapshotStore {
     attachments: Attachments,
     /// The start has read this snapshot with the help of its parity, so it must be replaced.
     pub(crate) mended: Option<SnapshotId>,
+    /// The terms that this clone records in the snapshot that it writes.
+    terms: Vec<Position>,
 }
 
 impl SnapshotStore {
     pub(crate) fn new(disk: Arc<dyn Disk>, lock: Arc<wal::Lock>, options: SnapshotOptions) -> Self {
         let attachments = Attachments::new(Arc::clone(&disk), None);
-        let (stop, reserved) = Default::default();
-        Self { disk, _lock: lock, options, stop, reserved, attachments, mended: None }
+        let (stop, reserved, terms) = Default::default();
+        Self { disk, _lock: lock, options, stop, reserved, attachments, mended: None, terms }
     }
 
     /// Allows attachments to be added. Otherwise they are only read.
@@ -332,6 +309,7 @@ impl SnapshotStore {
         let stop = self.stop.clone();
         let mut out = StateWriter::new(file, position, configuration, sizes, stop);
         out.set_state_version(version);
+        out.set_terms(self.terms.clone());
         out.list(listed)?;
         state(&mut out)?;
         // The rest of the reserve becomes free space now, and must not count twice.

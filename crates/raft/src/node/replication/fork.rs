@@ -5,8 +5,8 @@
 //! The server that notices may have the only copy of acknowledged writes. It keeps its log, and
 //! ignores all messages until it is restarted. Without a leader, it confirms no read.
 //!
-//! The check needs an entry of the leader with another term. A snapshot does not show the terms
-//! before it, and two histories may have used the same term, so neither case is found here.
+//! The check needs an entry of the leader with another term. A snapshot therefore lists the latest
+//! terms before it. A fork is not found here if both histories have used the same term.
 
 use std::iter::once;
 
@@ -16,14 +16,25 @@ use crate::node::events::CampaignBlocker;
 use crate::node::types::{Entry, Member, Position};
 
 impl Node {
-    /// Whether an append of the current leader contradicts an entry that is committed here.
-    pub(super) fn contradicts_commit(&self, append: &AppendRequest) -> bool {
+    /// The last entry of this log that is known to be committed.
+    pub(crate) fn last_committed(&self) -> Position {
         // After a restart, the floor is the only record of a recent commit.
         let floor = self.log.floor;
-        let committed = match floor.index > self.commit && self.log.holds(floor) {
-            true => floor.index,
-            false => self.commit,
-        };
+        if floor.index > self.commit && self.log.holds(floor) {
+            return floor;
+        }
+        let term = self.log.term(self.commit);
+        term.map_or(self.log.start(), |term| Position { index: self.commit, term })
+    }
+
+    /// The first entry of each term in the log.
+    pub(crate) fn term_starts(&self) -> &[Position] {
+        self.log.runs()
+    }
+
+    /// Whether an append of the current leader contradicts an entry that is committed here.
+    pub(super) fn contradicts_commit(&self, append: &AppendRequest) -> bool {
+        let committed = self.last_committed().index;
         let positions = once(append.previous).chain(append.entries.iter().map(Entry::position));
         let is_committed = |position: &Position| position.index <= committed;
         positions.take_while(is_committed).any(|position| self.differs_at(position))
@@ -37,7 +48,7 @@ impl Node {
         }
     }
 
-    pub(super) fn refuse_fork(&mut self, leader: Member) {
+    pub(crate) fn refuse_fork(&mut self, leader: Member) {
         self.forked_leader = Some(leader.id);
         self.wait_for_leader(CampaignBlocker::Forked { leader: leader.id });
     }

@@ -88,6 +88,10 @@ impl Log {
         self.start
     }
 
+    pub(in crate::node) fn runs(&self) -> &[Position] {
+        &self.runs
+    }
+
     pub(in crate::node) fn last(&self) -> Position {
         self.last
     }

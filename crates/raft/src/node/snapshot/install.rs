@@ -94,6 +94,9 @@ impl Node {
     /// Whether a snapshot at `position` would bring this server on. One that contradicts what is
     /// committed here came from no correct server.
     pub(crate) fn is_of_use(&self, position: Position) -> bool {
+        if self.forked_leader.is_some() {
+            return false;
+        }
         let holds = self.log.holds(position);
         let is_ahead = position.index > self.commit && !holds;
         is_ahead || holds && self.needs_snapshot() && position.index >= self.snapshot_needed_at()

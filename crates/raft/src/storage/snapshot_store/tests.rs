@@ -107,6 +107,31 @@ fn a_snapshot_is_received_only_as_what_was_offered() {
 }
 
 #[test]
+fn a_snapshot_shows_a_fork_in_a_term_that_an_earlier_snapshot_has_recorded() {
+    let at = |index, term| Position { index: Index(index), term: Term(term) };
+    let (medium, sender) = store();
+    let write = |terms, position| {
+        let point = SnapshotPoint { position, configuration: Configuration::default() };
+        let store = sender.clone().recording_terms(terms, position);
+        store.write_with(&point, 0, |out| out.write_all(b"state")).unwrap()
+    };
+    // Term `n` begins at index `10 * n`. The first three terms do not fit into the second header.
+    write((1..=29).map(|term| at(10 * term, term)).collect(), at(285, 28));
+    let id = write(vec![at(286, 28), at(290, 29), at(300, 30)], at(305, 30));
+
+    let file = medium.contents(&Stored { position: id.position, origin: Origin::Own }.name());
+    let (_, receiver) = store();
+    receiver.begin_receiving(id).unwrap();
+    receiver.write_piece(id, 0, &[file.unwrap().into()]).unwrap();
+    for index in 0..=305 {
+        assert!(!receiver.lacks_entry(id, at(index, index / 10)), "{index}");
+    }
+    for forked in [at(40, 3), at(285, 27), at(300, 29), at(45, 6), at(301, 31)] {
+        assert!(receiver.lacks_entry(id, forked), "{forked}");
+    }
+}
+
+#[test]
 fn the_reserve_does_not_count_twice_while_a_snapshot_is_verified() {
     let (medium, store) = store();
     medium.set_room(Some(100_000));

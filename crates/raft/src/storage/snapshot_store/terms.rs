@@ -1,0 +1,37 @@
+//! The terms that precede a snapshot. A log shows that it has forked from another by the terms of
+//! its entries (see `node/replication/fork.rs`), and this keeps that evidence after a compaction.
+
+use super::{SnapshotStore, part_name};
+use crate::node::{Position, SnapshotId};
+use crate::storage::snapshot_file::{SnapshotHeader, TERMS_MAX};
+
+impl SnapshotStore {
+    /// The same store, for writing a snapshot at `end`. `in_log` has the first entry of each term
+    /// in the log, and the existing snapshots know the terms that were compacted.
+    pub(crate) fn recording_terms(self, in_log: Vec<Position>, end: Position) -> Self {
+        // An unreadable header only shortens the list.
+        let stored = self.list().unwrap_or_default();
+        let headers = stored.into_iter().filter_map(|stored| self.header(stored).ok());
+        let mut terms = Vec::from_iter(headers.flat_map(|header| header.terms).chain(in_log));
+        terms.retain(|position| position.index <= end.index);
+        terms.sort_unstable_by_key(|position| position.index);
+        terms.dedup_by_key(|position| position.term);
+        terms.drain(..terms.len().saturating_sub(TERMS_MAX));
+        Self { terms, ..self }
+    }
+
+    /// Whether the snapshot that is being received stems from a log without the entry `committed`.
+    /// This must precede the file's final name, because a start installs a file with such a name.
+    pub(crate) fn lacks_entry(&self, snapshot: SnapshotId, committed: Position) -> bool {
+        let name = part_name(snapshot);
+        let file = self.disk.open(&name).ok();
+        // `finish_receiving` rejects a file whose header is damaged.
+        let header = file.and_then(|file| SnapshotHeader::read(file.as_ref(), &name).ok());
+        let terms = header.filter(|header| header.id == snapshot).map(|header| header.terms);
+        // Terms never fall along a log.
+        terms.into_iter().flatten().chain([snapshot.position]).any(|Position { index, term }| {
+            index <= committed.index && term > committed.term
+                || index >= committed.index && term < committed.term
+        })
+    }
+}
