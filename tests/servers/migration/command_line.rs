@@ -91,6 +91,7 @@ fn own_settings_come_from_a_file_and_from_variables() {
     for (text, expected) in [
         ("[limits]\nquota = '1GiB'", "own.toml:2: limits.quota conflicts with --quota-backend"),
         ("\n[limits]\ncache = 'much'", "own.toml:3: \"cache\" in limits cannot be \"much\""),
+        ("[wal]\nsegment = '1MiB'", "own.toml:2: the log segment is too small"),
         ("[limits]\ncahce = 1", "own.toml:2: unknown key"),
         ("[limits.cache]", "own.toml:1: \"cache\" in limits cannot be a table"),
         ("[tls]\nca = 'ca.crt'", "own.toml:1: tls comes from etcd's flags"),

@@ -44,7 +44,7 @@ use std::io::{self, Write};
 use std::path::Path;
 
 use kvstore::server::layout::{self, Layout};
-use kvstore::server::{Record, TakenId, check_certificates};
+use kvstore::server::{Record, TakenId, check_server};
 use kvstore::store::FeatureLevel;
 
 use self::arguments::{Action, Variables};
@@ -127,7 +127,7 @@ fn print_config(flags: Settings) -> Result<(), Failure> {
     }
     let config = translation.configuration();
     let config = config.map_err(|error| hints::failure(error.into(), &translation))?;
-    let checked = check_certificates(&config, &translation.cluster.id);
+    let checked = check_server(&config, &translation.cluster.id);
     warnings.extend(checked.map_err(|error| hints::failure(error, &translation))?.all);
     print_warnings(&warnings);
     print_text(&translation.printed())

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 use indicatif::{ProgressBar, ProgressStyle};
 use kvstore::config::Config;
-use kvstore::server::{Level, Record, StandaloneTls, check_certificates};
+use kvstore::server::{Level, Record, StandaloneTls, check_server};
 use kvstore::store::Ttl;
 use migration::names::DEFAULT_NAME;
 use migration::takeover::{
@@ -193,9 +193,9 @@ impl Flags for Settings {
         Ok(translate(self, me).map_err(invalid)?.1)
     }
 
-    fn check_certificates(&self, me: &Identity) -> Result<(), Error> {
+    fn check_server(&self, me: &Identity) -> Result<(), Error> {
         let (translation, config) = translate(self, me).map_err(invalid)?;
-        let checked = check_certificates(&config, &me.id);
+        let checked = check_server(&config, &me.id);
         let warnings = checked.map_err(|error| invalid(hints::failure(error, &translation)))?;
         // etcd accepts such a CA, so its clients would be locked out by the takeover.
         warnings.key_size.map_or(Ok(()), |warning| Err(Error::Flags(warning)))

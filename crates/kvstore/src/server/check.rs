@@ -14,11 +14,7 @@ use crate::config::{
 /// # Errors
 /// A server would not start with this configuration.
 pub fn check_config(config: &Config, id: Option<&str>) -> Result<Vec<String>, ServeError> {
-    log_options(config).map_err(|error| ConfigError::Invalid {
-        place: config.place_of("wal.segment"),
-        problem: "the log segment is too small".to_owned(),
-        remedy: error.to_string(),
-    })?;
+    check_segment(config)?;
     let servers = match id {
         Some(id) => std::slice::from_ref(config.server(id)?),
         None => &config.servers,
@@ -44,7 +40,7 @@ pub fn check_config(config: &Config, id: Option<&str>) -> Result<Vec<String>, Se
     }
     warnings.extend(config.tls.iter().flat_map(insecure::weak_tls));
     if let Some(id) = id {
-        warnings.extend(check_certificates(config, id)?.all);
+        warnings.extend(check_server(config, id)?.all);
     }
     id.map(|id| crate::frontend::LoginPolicy::load(&config.auth, id)).transpose()?;
     if !exposed.is_empty() {
@@ -58,11 +54,21 @@ pub fn check_config(config: &Config, id: Option<&str>) -> Result<Vec<String>, Se
     Ok(warnings)
 }
 
-/// Loads the TLS files of the server with this ID, and returns the warnings about them.
+fn check_segment(config: &Config) -> Result<(), ConfigError> {
+    log_options(config).map(drop).map_err(|error| ConfigError::Invalid {
+        place: config.place_of("wal.segment"),
+        problem: "the log segment is too small".to_owned(),
+        remedy: error.to_string(),
+    })
+}
+
+/// Checks the settings of the log, loads the TLS files of the server with this ID, and returns the
+/// warnings about them.
 ///
 /// # Errors
-/// The server would not start with these files.
-pub fn check_certificates(config: &Config, id: &str) -> Result<CertificateWarnings, ServeError> {
+/// The server would not start with these settings or files.
+pub fn check_server(config: &Config, id: &str) -> Result<CertificateWarnings, ServeError> {
+    check_segment(config)?;
     let Some(tls) = &config.tls else { return Ok(CertificateWarnings::default()) };
     let tls = ServerTls::load(tls, id)?;
     let all = tls.credentials().warnings().map(|(_, text)| text).collect();

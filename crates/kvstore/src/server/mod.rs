@@ -92,7 +92,7 @@ use tokio::task::{JoinHandle, spawn_local};
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 pub use bootstrap::blocked_reason;
-pub use check::{CertificateWarnings, check_certificates, check_config};
+pub use check::{CertificateWarnings, check_config, check_server};
 pub use error::ServeError;
 pub use etcd_data::{EtcdData, TAKEOVER_PATH, etcd_cluster_id, takeover_cluster_name};
 pub use events::{EVENT_NAMES, Event, Field};

@@ -46,9 +46,9 @@ pub struct Identity {
 pub trait Flags {
     /// The configuration of the server.
     fn configure(&self, identity: &Identity) -> Result<Config, Error>;
-    /// Checks its certificates, without creating a file.
-    fn check_certificates(&self, identity: &Identity) -> Result<(), Error>;
-    /// Loads them. A self-signed one is kept in `directory`.
+    /// Checks its log settings and its certificates, without creating a file.
+    fn check_server(&self, identity: &Identity) -> Result<(), Error>;
+    /// Loads the certificates. A self-signed one is kept in `directory`.
     fn load_tls(&self, identity: &Identity, directory: &Path) -> Result<StandaloneTls, Error>;
 }
 

@@ -124,7 +124,7 @@ impl<'a> Survey<'a> {
         let identity = Identity::of(record);
         let checked = flags.configure(&identity).and_then(|config| {
             self.quota = config.history.quota_bytes;
-            flags.check_certificates(&identity)
+            flags.check_server(&identity)
         });
         problems.extend(checked.err().map(|error| error.to_string().replace('\n', ";")));
     }
