@@ -184,7 +184,7 @@ impl EventLoop {
         let Phase::Running(running) = &mut server.local.phase else { return Ok((*now, false)) };
         let lacked_space = running.node().lacks_space();
         let driver = running.driver_mut();
-        driver.replica_mut().set_write_mode(server.sync_policy.mode());
+        driver.replica_mut().set_write_mode(server.sync_policy.mode(self.service.len()));
         let transport = &mut server.peers.connections;
         let deadline = match &mut self.turn_runner {
             None => driver.turn(server.inbox.drain(), transport)?,

@@ -98,7 +98,7 @@ impl Server {
             inbox: Inbox::new(wake),
             value_checks: Vec::new(),
             meter: Meter::new(&config.node),
-            sync_policy: SyncPolicy::new(config.wal.mode),
+            sync_policy: SyncPolicy::new(config.wal.mode, settings.io_threads()),
             command_buffer: CommandBuffer::default(),
             settings,
             failures,

@@ -1,7 +1,8 @@
 //! Decides whether the log is synced on the event loop or on its own thread (`[wal] disk`).
 //!
 //! A sync on the event loop saves two hand-offs between threads per write, but reads and heartbeats
-//! wait for it. So it is better only while syncs are short. The caller supplies all times.
+//! wait for it. So it is better only while syncs are short, and while the loop has little else to
+//! do. The caller supplies all times.
 
 use std::time::Duration;
 
@@ -23,11 +24,16 @@ const WEIGHT: u32 = 16;
 /// A longer write counts as this long, so that one outlier on a fast disk changes nothing.
 const SAMPLE_MAX: Duration = Duration::from_millis(16);
 
+/// With I/O threads, the event loop limits the throughput, so it does not sync while so many
+/// requests are in flight. They share the cost of the hand-offs.
+const BUSY_REQUESTS: usize = 16;
+
 /// The mode of the log, and the measurements that it follows from.
 #[derive(Debug)]
 pub(super) struct SyncPolicy {
     mode: WriteMode,
     is_automatic: bool,
+    has_io_threads: bool,
     /// The exponential moving average of the time to write and sync a batch.
     average: Duration,
     /// When the average last fell below `FAST`. `None` while it is not below.
@@ -35,17 +41,21 @@ pub(super) struct SyncPolicy {
 }
 
 impl SyncPolicy {
-    pub(super) fn new(setting: WalMode) -> SyncPolicy {
+    pub(super) fn new(setting: WalMode, io_threads: u16) -> SyncPolicy {
         let mode = match setting {
             WalMode::Auto | WalMode::Inline => WriteMode::Inline,
             WalMode::Thread => WriteMode::Background,
         };
-        let is_automatic = setting == WalMode::Auto;
-        SyncPolicy { mode, is_automatic, average: Duration::ZERO, fast_since: None }
+        let (is_automatic, has_io_threads) = (setting == WalMode::Auto, io_threads > 0);
+        SyncPolicy { mode, is_automatic, has_io_threads, average: Duration::ZERO, fast_since: None }
     }
 
-    pub(super) fn mode(&self) -> WriteMode {
-        self.mode
+    /// The mode of the next write, while so many requests are in flight.
+    pub(super) fn mode(&self, requests: usize) -> WriteMode {
+        match self.is_automatic && self.has_io_threads && requests >= BUSY_REQUESTS {
+            true => WriteMode::Background,
+            false => self.mode,
+        }
     }
 
     /// Counts a write that has ended at `now`. Returns whether the mode has changed.
@@ -86,11 +96,11 @@ mod tests {
     /// Makes a write every 10 ms. Each phase repeats its durations, in microseconds, for a number
     /// of writes. Returns the numbers of the writes that changed the mode.
     fn changes(setting: WalMode, phases: &[(usize, &[u64])]) -> Vec<(u64, WriteMode)> {
-        let mut policy = SyncPolicy::new(setting);
+        let mut policy = SyncPolicy::new(setting, 0);
         let writes = phases.iter().flat_map(|(count, times)| times.iter().cycle().take(*count));
         let change = |(number, took_us): (u64, &u64)| {
             let (now, took) = (Duration::from_millis(10 * number), Duration::from_micros(*took_us));
-            policy.on_write(now, took).then(|| (number, policy.mode()))
+            policy.on_write(now, took).then(|| (number, policy.mode(0)))
         };
         (1..).zip(writes).filter_map(change).collect()
     }
@@ -123,11 +133,19 @@ mod tests {
     }
 
     #[test]
+    fn only_a_busy_event_loop_with_io_threads_hands_over_short_syncs() {
+        let mode = |io_threads, requests| SyncPolicy::new(WalMode::Auto, io_threads).mode(requests);
+        assert_eq!(mode(2, BUSY_REQUESTS), WriteMode::Background);
+        assert_eq!(mode(2, BUSY_REQUESTS - 1), WriteMode::Inline);
+        assert_eq!(mode(0, 1000), WriteMode::Inline);
+    }
+
+    #[test]
     fn a_configured_mode_never_changes() {
         for (setting, mode) in
             [(WalMode::Inline, WriteMode::Inline), (WalMode::Thread, WriteMode::Background)]
         {
-            assert_eq!(SyncPolicy::new(setting).mode(), mode);
+            assert_eq!(SyncPolicy::new(setting, 2).mode(1000), mode);
             assert_eq!(changes(setting, &[(1000, &[9000]), (1000, &[100])]), []);
         }
     }

@@ -134,7 +134,13 @@ impl<R: Requester> Service<R> {
     /// Whether the service holds no request, not even one that has timed out.
     #[must_use]
     pub fn is_empty(&self) -> bool {
-        self.table.is_empty()
+        self.len() == 0
+    }
+
+    /// The number of requests that the service holds.
+    #[must_use]
+    pub fn len(&self) -> usize {
+        self.table.len()
     }
 
     /// When this server last lost its leader.

@@ -291,8 +291,8 @@ impl<R> RequestTable<R> {
         self.entries.iter()
     }
 
-    pub(super) fn is_empty(&self) -> bool {
-        self.entries.is_empty()
+    pub(super) fn len(&self) -> usize {
+        self.entries.len()
     }
 }
 

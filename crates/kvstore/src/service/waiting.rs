@@ -75,7 +75,7 @@ impl<R: Requester> Service<R> {
     #[must_use]
     pub(crate) fn next_deadline(&self) -> Option<Duration> {
         let timer = self.table.queues().timers.first().map(|(at, _)| *at);
-        let scan = (!self.table.is_empty()).then_some(self.next_scan);
+        let scan = (self.table.len() > 0).then_some(self.next_scan);
         [timer, scan, self.admission.recheck_at()].into_iter().flatten().min()
     }
 
