@@ -6,7 +6,7 @@
 //! ignores all messages until it is restarted. Without a leader, it confirms no read.
 //!
 //! The check needs an entry of the leader with another term. A snapshot therefore lists the latest
-//! terms before it. A fork is not found here if both histories have used the same term.
+//! terms before it. A fork is not found if the committed entry has the same term in both logs.
 
 use std::iter::once;
 
@@ -41,7 +41,7 @@ impl Node {
     }
 
     /// Of a compacted entry, only an upper bound of its term is known.
-    fn differs_at(&self, Position { index, term }: Position) -> bool {
+    pub(in crate::node) fn differs_at(&self, Position { index, term }: Position) -> bool {
         match self.log.term(index) {
             Some(own) => own != term,
             None => term > self.log.start().term,

@@ -115,7 +115,9 @@ impl Node {
             return;
         }
         let position = snapshot.position;
-        if self.is_of_use(position) {
+        if position.index <= self.last_committed().index && self.differs_at(position) {
+            self.refuse_fork(from);
+        } else if self.is_of_use(position) {
             self.snapshots.offered = Some(SnapshotOffer { from, snapshot });
         } else if position.index <= self.commit {
             // The leader holds the same up to there.

@@ -1,5 +1,8 @@
 //! The terms that precede a snapshot. A log shows that it has forked from another by the terms of
 //! its entries (see `node/replication/fork.rs`), and this keeps that evidence after a compaction.
+//!
+//! A list has no gaps: each of its terms covers the entries up to the next one, and the last term
+//! covers them up to the end of the snapshot. The entries before the first term are unknown.
 
 use super::{SnapshotStore, part_name};
 use crate::node::{Position, SnapshotId};
@@ -12,6 +15,8 @@ impl SnapshotStore {
         // An unreadable header only shortens the list.
         let stored = self.list().unwrap_or_default();
         let headers = stored.into_iter().filter_map(|stored| self.header(stored).ok());
+        let first = in_log.first().map_or(end.index.next(), |first| first.index);
+        let headers = headers.filter(|header| header.id.position.index.next() >= first);
         let mut terms = Vec::from_iter(headers.flat_map(|header| header.terms).chain(in_log));
         terms.retain(|position| position.index <= end.index);
         terms.sort_unstable_by_key(|position| position.index);
@@ -28,10 +33,13 @@ impl SnapshotStore {
         // `finish_receiving` rejects a file whose header is damaged.
         let header = file.and_then(|file| SnapshotHeader::read(file.as_ref(), &name).ok());
         let terms = header.filter(|header| header.id == snapshot).map(|header| header.terms);
-        // Terms never fall along a log.
-        terms.into_iter().flatten().chain([snapshot.position]).any(|Position { index, term }| {
-            index <= committed.index && term > committed.term
-                || index >= committed.index && term < committed.term
-        })
+        let terms = terms.unwrap_or_default();
+        match terms.iter().rfind(|first| first.index <= committed.index) {
+            // The log of the snapshot ends before that entry.
+            _ if snapshot.position.index < committed.index => false,
+            Some(first) => first.term != committed.term,
+            // Terms never fall along a log.
+            None => terms.first().unwrap_or(&snapshot.position).term < committed.term,
+        }
     }
 }

@@ -126,9 +126,14 @@ fn a_snapshot_shows_a_fork_in_a_term_that_an_earlier_snapshot_has_recorded() {
     for index in 0..=305 {
         assert!(!receiver.lacks_entry(id, at(index, index / 10)), "{index}");
     }
-    for forked in [at(40, 3), at(285, 27), at(300, 29), at(45, 6), at(301, 31)] {
+    for forked in [at(40, 3), at(285, 27), at(300, 29), at(45, 5), at(301, 31), at(12, 5)] {
         assert!(receiver.lacks_entry(id, forked), "{forked}");
     }
+
+    // The terms of the entries 306 to 400 are unknown, so the earlier list cannot be continued.
+    let id = write(vec![at(401, 40)], at(405, 40));
+    let stored = Stored { position: id.position, origin: Origin::Own };
+    assert_eq!(sender.header(stored).unwrap().terms, [at(401, 40)]);
 }
 
 #[test]
