@@ -214,6 +214,7 @@ impl EventLoop {
             // A new cluster gets its level at once, not with the next heartbeat.
             server.propose_maintenance(*now);
         }
+        server.record_new_starts();
         self.publish_state(server);
         self.service.take_pinned_views().iter().for_each(|it| self.workers.before_compaction(it));
         if server.emit_node_events(events) {

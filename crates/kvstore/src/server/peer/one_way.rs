@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use raft::bootstrap::ServerAddr;
 use raft::driver::Input;
+use raft::node::Node;
 use tokio::time::{Instant, sleep};
 
 use super::connections::PeerConnection;
@@ -114,6 +115,14 @@ impl Server {
             && let Some((member, start)) = self.peers.known.take_new_start()
         {
             self.inbox.push(Input::Started(member, start));
+        }
+    }
+
+    /// The leader records a new start in the turn in which it hears it. The record then commits no
+    /// later than the first write through that member, after which the next one may be stopped.
+    pub(in crate::server) fn record_new_starts(&mut self) {
+        if self.local.node().is_some_and(Node::awaits_record) && self.local.as_leader().is_some() {
+            self.record_starts();
         }
     }
 
