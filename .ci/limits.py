@@ -1,7 +1,5 @@
 """Compares a stage's memory, disk space and threads with the limits in `.ci/run --help`."""
 
-from __future__ import annotations
-
 import os
 import shutil
 import subprocess

@@ -1,7 +1,5 @@
 """Reads the ancestors and descendants of this process from /proc."""
 
-from __future__ import annotations
-
 import os
 from collections import defaultdict
 from contextlib import suppress

@@ -84,7 +84,7 @@ stage_tools() {
 # Installs the system packages of the release tier.
 stage_tools_release() {
     install_packages buildah debootstrap dpkg-dev jq lintian postgresql procps prometheus \
-        protobuf-compiler qemu-user systemd-container
+        protobuf-compiler python3-venv qemu-user systemd-container
 }
 
 # Checks the formatting of the Rust code.

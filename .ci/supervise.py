@@ -4,8 +4,6 @@ Prints the stage's peak memory, or why it was killed. Exits with the stage's exi
 if the stage used too much of a resource, or with INTERRUPTED if the run has ended.
 """
 
-from __future__ import annotations
-
 import argparse
 import ctypes
 import os

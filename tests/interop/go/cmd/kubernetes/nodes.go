@@ -90,7 +90,7 @@ func runSite(label string, system cluster.System, checks func(*site) []siteCheck
 	if err != nil {
 		return err
 	}
-	s := &site{suite: suite{controlPlane: &controlPlane{}}, dir: dir, system: system}
+	s := &site{controlPlane: &controlPlane{}, dir: dir, system: system}
 	fmt.Println("--", label)
 	all := append([]siteCheck{{"the nodes boot", s.boot}}, checks(s)...)
 	for _, check := range all {

@@ -90,7 +90,7 @@ type site struct {
 }
 
 func newSite(l *life) (s *site, err error) {
-	s = &site{life: l, model: model{v2Keys: map[string]bool{}}}
+	s = &site{life: l, v2Keys: map[string]bool{}}
 	if s.network, s.reservation, err = cluster.ReserveNetwork(); err != nil {
 		return nil, err
 	}
