@@ -139,6 +139,10 @@ const STOP_TIMEOUT: Duration = Duration::from_secs(3);
 /// The part of that time in which the server waits for its HTTP connections to close.
 const HTTP_STOP_TIMEOUT: Duration = Duration::from_secs(2);
 
+/// How long a server with a one-way link keeps running before it stops. Its peer may have just
+/// restarted, and the other members are then no quorum until their starts are recorded.
+const RECORD_TIME: Duration = Duration::from_secs(1);
+
 /// So many tasks may run before the next turn: whatever a thousand clients have sent is to share
 /// one write, and a turn is not to wait for more than that.
 const TASKS_A_TURN: u32 = 1024;
@@ -369,6 +373,11 @@ async fn stop(
     moving: JoinHandle<()>,
 ) -> Result<(), ServeError> {
     server.borrow().events.emit(&Event::Stopping);
+    if server.borrow().has_one_way_link()
+        && let Ok(error) = timeout(RECORD_TIME, event_loop.run()).await
+    {
+        return Err(error);
+    }
     event_loop.transfer_leadership().await?;
     let deadline = Instant::now() + STOP_TIMEOUT;
     // etcd's clients do not retry writes, so requests are served until the clients have moved to

@@ -90,6 +90,9 @@ pub(super) async fn read_messages(
         if let PeerMessage::Raft { term, message: Message::Append { .. }, .. } = message {
             *led = Some(*term);
         }
+        if matches!(message, PeerMessage::Raft { .. }) {
+            connection.is_receiving.set(true);
+        }
         Ok(())
     };
     report_connection(&mut server.borrow_mut(), &connection.session);

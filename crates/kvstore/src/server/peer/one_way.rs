@@ -100,6 +100,12 @@ impl Server {
         connection.open.borrow().as_ref().is_none_or(is_outdated).then(|| Rc::clone(connection))
     }
 
+    /// Whether both this server and a peer send on the same connection.
+    pub(in crate::server) fn has_one_way_link(&self) -> bool {
+        let is_shared = |open: &Rc<OpenConnection>| open.is_receiving.get();
+        self.peers.connections.iter().any(|it| it.open.borrow().as_ref().is_some_and(is_shared))
+    }
+
     /// An accepted connection has ended.
     pub(super) fn stop_sending_on(&self, open: &Rc<OpenConnection>) {
         for connection in self.peers.connections.iter() {
