@@ -126,7 +126,10 @@ fn a_batch_fails_only_for_its_damaged_values_and_follows_those_that_move() {
     let mut expected = Vec::from_iter((0..10).map(|seed| Some(random(seed, 96))));
     directory.disk.inject(0, Some(OperationKind::Read), Fault::EIO);
     assert_eq!(read_all(&values, || {}), expected);
-    assert_eq!(read_all(&values[7..], || drop(checkpoint(&files, &values[7..]))), expected[7..]);
+    // Their new offsets lie within the part of the old file that was read.
+    let kept = [0, 4, 9].map(|it| Arc::clone(&values[it]));
+    let moved = read_all(&kept, || drop(checkpoint(&files, &kept)));
+    assert_eq!(moved, [0, 4, 9].map(|it| expected[it].clone()));
     assert!(files.usage().collected_bytes > 0 && files.usage().read_errors == 0);
 
     directory.flip_last_bits();
