@@ -74,7 +74,8 @@ impl Catalog {
     pub(crate) fn read(input: &mut dyn Read, listed: Vec<Attachment>) -> io::Result<Catalog> {
         let mut encoded = Vec::new();
         input.read_to_end(&mut encoded)?;
-        let (header_sizes, entries) = postcard::from_bytes(&encoded).map_err(io::Error::other)?;
+        let (header_sizes, entries) = postcard::from_bytes(&encoded)
+            .map_err(|error| io::Error::other(format!("{error:?}")))?;
         Ok(Catalog { listed, header_sizes, entries })
     }
 }
