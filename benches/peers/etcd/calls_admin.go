@@ -145,8 +145,8 @@ func adminCalls(keys int) []call {
 				defer stream.Snapshot.Close()
 				return errorOf(io.Copy(io.Discard, stream.Snapshot))
 			}),
-		{name: "admin.learner", title: "add, update and remove a learner, 10 times", times: 10,
-			do: cycleLearner},
+		{name: "admin.learner", times: 10, do: cycleLearner,
+			title: "a learner is added, denied its promotion, updated and removed, 10 times"},
 	}
 	if *callsMembers > 1 {
 		calls = append(calls, of("leader", "move the leader, 10 times", 10, moveLeader))
@@ -172,6 +172,10 @@ func cycleLearner(ctx context.Context, st *store, i int) error {
 			return err
 		}
 		id := added.Member.ID
+		_, err = members.MemberPromote(ctx, &pb.MemberPromoteRequest{ID: id})
+		if !errors.Is(rpctypes.Error(err), rpctypes.ErrMemberLearnerNotReady) {
+			return fmt.Errorf("the promotion of a learner that does not run: %w", err)
+		}
 		_, err = members.MemberUpdate(ctx, &pb.MemberUpdateRequest{ID: id, PeerURLs: url(2401)})
 		return errors.Join(err, errorOf(members.MemberRemove(ctx, &pb.MemberRemoveRequest{ID: id})))
 	})
