@@ -200,12 +200,22 @@ fn one_of_two_servers_is_rolled_back_and_no_write_is_lost() {
 
 #[test]
 fn an_intact_server_keeps_the_writes_that_copies_of_running_servers_lack() {
-    expect_that_s3_keeps_its_writes(fork_without_s3(cluster(3)));
+    expect_that_s3_keeps_its_writes(fork_without_s3(cluster(3), &[]));
 }
 
 #[test]
 fn an_intact_server_refuses_a_snapshot_that_lacks_its_writes() {
-    let mut cluster = fork_without_s3(cluster_with(3, "[raft]\nsnapshot_every = \"64KiB\"\n"));
+    expect_that_s3_refuses_a_snapshot(&[]);
+}
+
+#[test]
+fn a_snapshot_is_also_refused_if_its_log_has_an_earlier_term_at_those_writes() {
+    expect_that_s3_refuses_a_snapshot(&["s1", "s3"]);
+}
+
+fn expect_that_s3_refuses_a_snapshot(lost_leaders: &[&str]) {
+    let cluster = cluster_with(3, "[raft]\nsnapshot_every = \"64KiB\"\n");
+    let mut cluster = fork_without_s3(cluster, lost_leaders);
     let large = "x".repeat(16_000);
     let has_compacted = |cluster: &Cluster, id| {
         let lines = cluster.server(id).events().lines();
@@ -216,21 +226,27 @@ fn an_intact_server_refuses_a_snapshot_that_lacks_its_writes() {
         cluster.kvctl(&["set", "large", &large, "--timeout", "60s"]).expect_code(0);
         (has_compacted(&cluster, "s1") && has_compacted(&cluster, "s2")).then_some(())
     });
-    for id in ["s1", "s2"] {
-        cluster.server_mut(id).stop();
-        cluster.start(id);
+    // Their terms must pass that of s3, which would otherwise see the rollback in their handshake.
+    for _ in 0..=lost_leaders.len() {
+        cluster.kill_all();
+        cluster.start("s1");
+        cluster.start("s2");
+        assert_eq!(get(&cluster), "old\n");
     }
     expect_that_s3_keeps_its_writes(cluster);
 }
 
-/// Leaves s3 stopped with a write that s1 and s2 have lost.
-fn fork_without_s3(mut cluster: Cluster) -> Cluster {
+/// Leaves s3 stopped with a write that s1 and s2 have lost, as well as the terms of `lost_leaders`.
+fn fork_without_s3(mut cluster: Cluster, lost_leaders: &[&str]) -> Cluster {
     cluster.transfer_leadership("s3");
     cluster.wait_until_level(LIMIT);
     for id in ["s1", "s2"] {
         cluster.server(id).pause();
         copy(&cluster, id);
         cluster.server(id).resume();
+    }
+    for id in lost_leaders {
+        cluster.transfer_leadership(id);
     }
     set(&cluster, "new");
     cluster.server_mut("s1").kill();
