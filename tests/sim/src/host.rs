@@ -15,7 +15,7 @@ use kvstore::service::{
     ServiceOptions, ValueCheck, completed_number,
 };
 use kvstore::store::command::CommandLimits;
-use kvstore::store::compression::Compression;
+use kvstore::store::compression::{Compression, Compressor};
 use kvstore::store::{Leases, WriteResult};
 use kvstore::wire::admin::MemberChange;
 use kvstore::wire::response::LeaderHint;
@@ -248,10 +248,14 @@ impl World {
         &mut self,
         server: usize,
         waiter: Waiter,
-        (operation, routing): (Operation, Routing),
+        (mut operation, routing): (Operation, Routing),
         timeout_micros: u64,
     ) -> Result<(), Broken> {
         self.trace.count_event();
+        // Every other server has I/O threads, which compress its clients' writes.
+        if let (0, Operation::Propose(proposal)) = (server % 2, &mut operation) {
+            proposal.compress(&mut Compressor::new(Compression::Always));
+        }
         let (caller, connection) = (self.default_caller(), waiter.connection());
         self.with_service(server, |service, host, now| {
             let deadline = now + Duration::from_micros(timeout_micros);

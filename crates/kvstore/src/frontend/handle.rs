@@ -1,5 +1,6 @@
 //! What a front end holds of its server.
 
+use std::cell::RefCell;
 use std::net::SocketAddr;
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::{Duration, Instant};
@@ -23,6 +24,7 @@ use crate::service::{
     ServiceError, TIMEOUT_MAX,
 };
 use crate::store::command::CommandLimits;
+use crate::store::compression::{Compression, Compressor};
 use crate::store::{FeatureLevel, Revision, View};
 use crate::wire::request::Consistency;
 
@@ -134,9 +136,10 @@ impl Handle {
     pub(super) async fn call_unrecorded(
         &self,
         caller: Caller,
-        operation: Operation,
+        mut operation: Operation,
         (now, timeout): (Duration, Duration),
     ) -> Result<Response, ServiceError> {
+        self.compress(&mut operation);
         let (effect, connection) = (operation.effect_without_result(), self.client.number());
         let (sender, receiver) = oneshot::channel();
         let reply_to = ReplyTo::new(self.worker, Recipient::Task(sender), &operation, now);
@@ -145,6 +148,18 @@ impl Handle {
             Request { caller, connection, deadline, routing: Routing::Forward, operation };
         self.shared.queue.push((reply_to, request))?;
         receiver.await.unwrap_or_else(|_| Err(ServiceError::shutting_down().with_effect(effect)))
+    }
+
+    /// On an I/O thread, compresses a write, so that no event loop has to.
+    #[inline]
+    pub(super) fn compress(&self, operation: &mut Operation) {
+        thread_local! {
+            static COMPRESSOR: RefCell<Compressor> =
+                RefCell::new(Compressor::new(Compression::IfWorthwhile));
+        }
+        if let (1.., Operation::Propose(proposal)) = (self.worker, operation) {
+            COMPRESSOR.with_borrow_mut(|compressor| proposal.compress(compressor));
+        }
     }
 
     /// Validates and applies an encoded [command](crate::store::command) that has no session. When

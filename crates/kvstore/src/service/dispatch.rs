@@ -122,11 +122,12 @@ impl<R: Requester> Service<R> {
         let Request { caller, operation, .. } = &mut pending.request;
         let input = match operation {
             Operation::Propose(proposal) => {
-                let entry = authorize::entry_for(host, caller, proposal, is_forwarded)?;
-                match host.level() >= FeatureLevel::LARGE {
-                    true => Some(Input::propose(token, self.compressor.entry_for(entry))),
-                    false => Some(Input::propose(token, entry)),
+                let mut entry = authorize::entry_for(host, caller, proposal, is_forwarded)?;
+                if host.level() >= FeatureLevel::LARGE {
+                    let precompressed = proposal.precompressed(&entry);
+                    entry = precompressed.unwrap_or_else(|| self.compressor.entry_for(entry));
                 }
+                Some(Input::propose(token, entry))
             }
             Operation::Admin(admin) => match &**admin {
                 Admin::ChangeMembers(it) => Some(Input::Change(token, host.resolve_change(it)?)),

@@ -1,5 +1,6 @@
 //! A validated command, and the log entry that is made of it.
 
+use std::borrow::Cow;
 use std::sync::{Arc, OnceLock};
 
 use bytes::{BufMut, Bytes, BytesMut};
@@ -9,6 +10,7 @@ use crate::store::auth::Envelope;
 use crate::store::command::{
     self, Command, CommandLimits, EncodedBody, Invalid, SHORT_KEY_BYTES_MAX, has_session,
 };
+use crate::store::compression::{CompressedSuffix, Compressor, expand};
 use crate::store::cost::growth_max;
 use crate::store::nested::{NESTED_ITEMS_MAX, NestedTxn};
 use crate::store::prefix_quota::PrefixWrites;
@@ -56,6 +58,8 @@ pub struct Proposal {
     /// The check of those values, once it has ended.
     pub(super) checked_values: Option<Arc<CheckResult>>,
     reads: Option<Box<[Keys]>>,
+    /// The end of the command, if it was compressed before it reached the event loop.
+    compressed: Option<Arc<CompressedSuffix>>,
 }
 
 impl Proposal {
@@ -86,6 +90,7 @@ impl Proposal {
             is_large: matches!(mutation, Mutation::LargeTxn(_)),
             checked_values: None,
             reads: None,
+            compressed: None,
         }
     }
 
@@ -97,6 +102,18 @@ impl Proposal {
         let (level, mutation) = command::decode_valid(&command, limits)?;
         let valid = Proposal::valid(Bytes::new(), level, &mutation);
         Ok(Proposal { buffer: command, is_shared: true, ..valid })
+    }
+
+    /// The same for a command that a member has forwarded, which may be compressed.
+    pub(super) fn forwarded(
+        entry: Bytes,
+        limits: &CommandLimits,
+    ) -> Result<Proposal, ServiceError> {
+        let Cow::Owned(command) = expand(&entry).map_err(Invalid::from)? else {
+            return Proposal::new(entry, limits);
+        };
+        let compressed = CompressedSuffix::of_entry(&entry).map(Arc::new);
+        Ok(Proposal { is_shared: false, compressed, ..Proposal::new(command.into(), limits)? })
     }
 
     /// Validates and encodes a put or a delete, without decoding it again.
@@ -166,7 +183,20 @@ impl Proposal {
         };
         let operation = store::Operation::Set { key, value: &[], condition };
         let buffer = Command { session: None, operation }.to_bytes();
-        Proposal { buffer, start: 0, checked_values: None, reads: None, ..*self }
+        Proposal { buffer, start: 0, checked_values: None, reads: None, compressed: None, ..*self }
+    }
+
+    /// Compresses the command now, which saves the event loop that work. Its first bytes are left
+    /// out, because a session may replace them.
+    pub fn compress(&mut self, compressor: &mut Compressor) {
+        let body = self.command().get(PLAIN_HEAD_BYTES..).unwrap_or_default();
+        self.compressed = compressor.compress(body).map(Arc::new);
+    }
+
+    /// The compressed form of a result of [`assemble`](Self::assemble), if that takes only a copy.
+    #[inline]
+    pub(super) fn precompressed(&self, assembled: &[u8]) -> Option<Bytes> {
+        self.compressed.as_ref()?.entry_for(assembled)
     }
 
     fn has_headroom(&self) -> bool {
@@ -300,6 +330,7 @@ pub(super) fn keys_bytes(keys: &[Keys]) -> usize {
 mod tests {
     use super::*;
     use crate::store::auth::Caller;
+    use crate::store::compression::Compression;
     use crate::store::{Condition, SessionId};
 
     fn put(session: Option<SessionTag>) -> Proposal {
@@ -318,6 +349,27 @@ mod tests {
         let mut proposal = put(tag(1 << 40));
         let (end, _outline) = (proposal.command().as_ptr_range().end, proposal.outline());
         assert_eq!(proposal.assemble(Some(&envelope)).as_ptr_range().end, end);
+    }
+
+    #[test]
+    fn a_command_is_compressed_once_on_its_way_through_a_follower_and_the_leader() {
+        let envelope = Envelope { is_forwarded: true, ..Envelope::default() };
+        let mut proposal = put(None);
+        proposal.compress(&mut Compressor::new(Compression::Always));
+        for session in [tag(1), tag(1 << 40)] {
+            proposal.leave_session();
+            proposal.session = session;
+            let command = proposal.assemble(None);
+            let sent = proposal.precompressed(&command).unwrap();
+            let mut received = Proposal::forwarded(sent, &CommandLimits::default()).unwrap();
+            assert_eq!(received.command(), command);
+            let assembled = received.assemble(Some(&envelope));
+            let entry = received.precompressed(&assembled).unwrap();
+            assert_eq!(expand(&entry).unwrap(), &assembled[..]);
+            assert!(entry.len() < command.len() / 2);
+            assert!(Proposal::new(entry.clone(), &CommandLimits::default()).is_err());
+            assert!(Proposal::forwarded(entry, &CommandLimits::default()).is_err());
+        }
     }
 
     #[test]

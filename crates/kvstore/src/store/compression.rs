@@ -5,11 +5,11 @@
 //! ```
 //!
 //! The numbers are little-endian. The command has one of the other versions. No client can submit
-//! a compressed command.
+//! a compressed command, but from level 6 on, a member can forward one.
 
 use std::borrow::Cow;
 
-use bytes::Bytes;
+use bytes::{BufMut, Bytes};
 
 use super::codec::DecodeError;
 use super::command::Undecodable;
@@ -28,6 +28,9 @@ const COMMAND_BYTES_MIN: usize = 1024;
 /// An entry is padded until its command is at most this many times as long. Raft limits the work of
 /// a turn and of a restart by the size of the entries, so that size has to stay meaningful.
 const EXPANSION_MAX: usize = 4;
+
+/// With this many literals in an LZ4 token, further bytes add to their number.
+const TOKEN_LITERALS_MAX: usize = 15;
 
 /// While no command compresses, this many are skipped between two attempts.
 const SKIPS_MAX: u32 = 31;
@@ -61,38 +64,85 @@ impl Compressor {
     /// Returns the log entry for a command.
     #[inline]
     pub fn entry_for(&mut self, command: Bytes) -> Bytes {
+        self.compress(&command).and_then(|whole| whole.entry_for(&command)).unwrap_or(command)
+    }
+
+    /// Compresses the end of a command, if the policy says so.
+    #[inline]
+    pub(crate) fn compress(&mut self, suffix: &[u8]) -> Option<CompressedSuffix> {
         match self.policy {
-            Compression::IfWorthwhile if command.len() < COMMAND_BYTES_MIN => command,
-            Compression::IfWorthwhile => self.attempt(&command).unwrap_or(command),
-            Compression::Always => compress(&command, usize::MAX).unwrap_or(command),
+            Compression::IfWorthwhile if suffix.len() < COMMAND_BYTES_MIN => None,
+            Compression::IfWorthwhile => self.attempt(suffix),
+            Compression::Always => Some(CompressedSuffix::new(suffix)),
         }
     }
 
-    fn attempt(&mut self, command: &[u8]) -> Option<Bytes> {
+    fn attempt(&mut self, suffix: &[u8]) -> Option<CompressedSuffix> {
         if let Some(left) = self.skips_left.checked_sub(1) {
             self.skips_left = left;
             return None;
         }
-        let entry = compress(command, command.len() / 8 * 7);
-        self.failures = if entry.is_some() { 0 } else { self.failures.saturating_add(1) };
+        let compressed = CompressedSuffix::new(suffix);
+        let is_worthwhile = HEADER_BYTES + compressed.block.len() <= suffix.len() / 8 * 7;
+        self.failures = if is_worthwhile { 0 } else { self.failures.saturating_add(1) };
         self.skips_left = (self.failures / 4).min(SKIPS_MAX);
-        entry
+        is_worthwhile.then_some(compressed)
     }
 }
 
-fn compress(command: &[u8], bytes_max: usize) -> Option<Bytes> {
-    let mut buffer =
-        vec![0; HEADER_BYTES + lz4_flex::block::get_maximum_output_size(command.len())];
-    let (header, block) = buffer.split_first_chunk_mut::<HEADER_BYTES>()?;
-    let block_bytes = lz4_flex::block::compress_into(command, block).ok()?;
-    let [a, b, c, d] = u32::try_from(command.len()).ok()?.to_le_bytes();
-    let [e, f, g, h] = u32::try_from(block_bytes).ok()?.to_le_bytes();
-    *header = [COMPRESSED_VERSION, a, b, c, d, e, f, g, h];
-    let padding = command.len().div_ceil(EXPANSION_MAX).saturating_sub(HEADER_BYTES + block_bytes);
-    block.get_mut(block_bytes..block_bytes + padding)?.fill(PADDING);
-    let entry = buffer.get(..HEADER_BYTES + block_bytes + padding)?;
-    // The log keeps the entry in memory, so it must not hold the whole buffer.
-    (entry.len() <= bytes_max).then(|| Bytes::copy_from_slice(entry))
+/// The last bytes of a command as an LZ4 block. An I/O thread can compress them before the event
+/// loop knows the session and the envelope that will precede them.
+#[derive(Debug)]
+pub(crate) struct CompressedSuffix {
+    block: Vec<u8>,
+    expanded_bytes: usize,
+}
+
+impl CompressedSuffix {
+    fn new(suffix: &[u8]) -> Self {
+        Self { block: lz4_flex::block::compress(suffix), expanded_bytes: suffix.len() }
+    }
+
+    /// The whole command of a compressed entry.
+    pub(crate) fn of_entry(entry: &[u8]) -> Option<Self> {
+        let (block, expanded_bytes) = parse(entry)?;
+        Some(Self { block: block.to_vec(), expanded_bytes })
+    }
+
+    /// The compressed entry for a command that ends with this suffix.
+    ///
+    /// A block begins with a run of literals, and its matches count backwards from their own
+    /// position. The bytes before the suffix therefore only have to join that run.
+    pub(crate) fn entry_for(&self, command: &[u8]) -> Option<Bytes> {
+        let prefix = command.get(..command.len().checked_sub(self.expanded_bytes)?)?;
+        let (&token, mut rest) = self.block.split_first()?;
+        let mut literals = usize::from(token >> 4);
+        let mut is_continued = literals == TOKEN_LITERALS_MAX;
+        while is_continued {
+            let more = *rest.split_off_first()?;
+            literals += usize::from(more);
+            is_continued = more == u8::MAX;
+        }
+        literals += prefix.len();
+        let excess = literals.checked_sub(TOKEN_LITERALS_MAX);
+        let block_bytes = 1 + excess.map_or(0, |it| it / 255 + 1) + prefix.len() + rest.len();
+        let entry_bytes = (HEADER_BYTES + block_bytes).max(command.len().div_ceil(EXPANSION_MAX));
+
+        let mut entry = Vec::with_capacity(entry_bytes);
+        entry.put_u8(COMPRESSED_VERSION);
+        entry.put_u32_le(u32::try_from(command.len()).ok()?);
+        entry.put_u32_le(u32::try_from(block_bytes).ok()?);
+        entry.put_u8(u8::try_from(literals.min(TOKEN_LITERALS_MAX)).ok()? << 4 | token & 0x0f);
+        if let Some(excess) = excess {
+            entry.put_bytes(u8::MAX, excess / 255);
+            entry.put_u8(u8::try_from(excess % 255).ok()?);
+        }
+        entry.put_slice(prefix);
+        entry.put_slice(rest);
+        entry.resize(entry_bytes, PADDING);
+        debug_assert_eq!(decompress(&entry).as_deref(), Some(command), "it has another suffix");
+        Some(entry.into())
+    }
 }
 
 /// Returns the command of a log entry.
@@ -110,12 +160,19 @@ pub fn expand(entry: &[u8]) -> Result<Cow<'_, [u8]>, Undecodable> {
 
 #[inline(never)]
 fn decompress(entry: &[u8]) -> Option<Vec<u8>> {
-    let (&[_, a, b, c, d, e, f, g, h], rest) = entry.split_first_chunk::<HEADER_BYTES>()?;
+    let (block, command_bytes) = parse(entry)?;
+    lz4_flex::block::decompress(block, command_bytes).ok().filter(|it| it.len() == command_bytes)
+}
+
+/// The block of a compressed entry, and the length of its command.
+fn parse(entry: &[u8]) -> Option<(&[u8], usize)> {
+    let (&[COMPRESSED_VERSION, a, b, c, d, e, f, g, h], rest) = entry.split_first_chunk()? else {
+        return None;
+    };
     let length = |bytes| usize::try_from(u32::from_le_bytes(bytes)).ok();
     let command_bytes =
         length([a, b, c, d]).filter(|it| it.div_ceil(EXPANSION_MAX) <= entry.len())?;
-    let block = rest.get(..length([e, f, g, h])?)?;
-    lz4_flex::block::decompress(block, command_bytes).ok().filter(|it| it.len() == command_bytes)
+    Some((rest.get(..length([e, f, g, h])?)?, command_bytes))
 }
 
 #[cfg(test)]
@@ -183,6 +240,17 @@ mod tests {
     }
 
     proptest! {
+        #[test]
+        fn any_suffix_can_be_compressed_before_the_bytes_that_precede_it(
+            (noise, repeats) in (proptest::collection::vec(any::<u8>(), 0..900), 0..900_usize),
+            start in any::<proptest::sample::Index>(),
+        ) {
+            let command = [noise, vec![7; repeats]].concat();
+            let suffix = CompressedSuffix::new(&command[start.index(command.len() + 1)..]);
+            let entry = suffix.entry_for(&command).unwrap();
+            prop_assert_eq!(expand(&entry).unwrap(), &command[..]);
+        }
+
         #[test]
         fn every_command_comes_back_and_damage_causes_no_panic(
             value in proptest::collection::vec(0..3_u8, 0..3000),

@@ -158,6 +158,7 @@ impl Native {
             is_report,
             memory,
         });
+        self.handle.compress(&mut operation);
         let reply_to = ReplyTo::new(self.handle.worker(), Recipient::Native(key), &operation, now);
         batch.push((reply_to, Request { caller, connection, deadline, routing, operation }));
         Ok(())

@@ -17,7 +17,7 @@ use crate::service::state::Service;
 use crate::service::table::{Key, Pending};
 use crate::service::{lease, refusal};
 use crate::store::command::has_session;
-use crate::store::{Refusal, SessionTag, View, WriteError, WriteResult};
+use crate::store::{FeatureLevel, Refusal, SessionTag, View, WriteError, WriteResult};
 
 /// The wait for a result doubles with each attempt that gets none, at most this many times.
 const BACKOFF_DOUBLINGS_MAX: usize = 3;
@@ -94,7 +94,7 @@ impl<R: Requester> Service<R> {
         let pending = &mut self.table[key];
         let attempt =
             Attempt { request: pending.serial(), number: attempts_of(pending).latest + 1 };
-        let message = message_for(attempt, &mut pending.request, now);
+        let message = message_for(attempt, &mut pending.request, host.level(), now);
         assert!(
             message.is_some(),
             "only writes, lease requests and numbered changes are forwarded"
@@ -240,10 +240,18 @@ fn attempts_of<R>(pending: &mut Pending<R>) -> &mut Attempts {
 }
 
 /// The message that carries an attempt to another member.
-fn message_for(attempt: Attempt, request: &mut Request, now: Duration) -> Option<ForwardMessage> {
+fn message_for(
+    attempt: Attempt,
+    request: &mut Request,
+    level: FeatureLevel,
+    now: Duration,
+) -> Option<ForwardMessage> {
     let operation = match &mut request.operation {
         Operation::Propose(proposal) => {
-            let command = proposal.assemble(None);
+            let mut command = proposal.assemble(None);
+            if level >= FeatureLevel::FENCES {
+                command = proposal.precompressed(&command).unwrap_or(command);
+            }
             match proposal.reads() {
                 [] => ForwardedOperation::Write(command),
                 reads => ForwardedOperation::WriteAndRead(command, reads.into()),

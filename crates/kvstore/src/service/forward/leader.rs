@@ -73,10 +73,10 @@ impl<R: Requester> Service<R> {
         let limits = CommandLimits { command_bytes_max, ..limits };
         Ok(match operation {
             ForwardedOperation::Write(command) => {
-                Operation::Propose(Proposal::new(command, &limits)?)
+                Operation::Propose(Proposal::forwarded(command, &limits)?)
             }
             ForwardedOperation::WriteAndRead(command, reads) => {
-                Operation::Propose(Proposal::new(command, &limits)?.reading(reads)?)
+                Operation::Propose(Proposal::forwarded(command, &limits)?.reading(reads)?)
             }
             ForwardedOperation::Lease(subject) => Operation::Lease(Box::new(subject)),
             ForwardedOperation::Members(change) => {
