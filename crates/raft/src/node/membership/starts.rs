@@ -93,7 +93,7 @@ impl Node {
             self.starts.retain(|member, start| !start.is_dialed || current.contains(*member));
         }
         let earlier = self.starts.insert(member, start);
-        if self.lacks_record(member) {
+        if !self.counts(member) {
             self.record_ticks_left = RECORD_TIMEOUTS * self.config.election_ticks_max;
         }
         let Some(earlier) = earlier else { return };
@@ -131,20 +131,13 @@ impl Node {
             && (is_committed || self.membership.before().counts(member, start))
     }
 
-    /// Whether a voter has just started, and may not count everywhere yet. Until it does, the
-    /// cluster may not survive the stop of another member.
+    /// Whether a voter has just started, and does not count yet. Until it does, the cluster may not
+    /// survive the stop of another member.
     #[must_use]
     pub fn awaits_record(&self) -> bool {
-        let lacks_record = |it: &Voter| self.lacks_record(it.member);
-        self.record_ticks_left > 0 && self.membership.current().voting().any(lacks_record)
-    }
-
-    /// Whether the start that this server hears does not count, or an earlier one is recorded.
-    fn lacks_record(&self, member: Member) -> bool {
-        let recorded = self.membership.current().start_of(member);
-        self.starts.get(&member).is_some_and(|start| {
-            !self.counts(member) || recorded.is_some_and(|it| it.nonce != start.nonce)
-        })
+        let is_uncounted =
+            |it: &Voter| self.starts.contains_key(&it.member) && !self.counts(it.member);
+        self.record_ticks_left > 0 && self.membership.current().voting().any(is_uncounted)
     }
 
     /// Whether these voters are a quorum: a majority that counts, or all of them.
@@ -249,9 +242,7 @@ impl Node {
         let is_exclusive = match recorded.filter(|it| it.nonce == nonce) {
             // Only a dial by another server shows that this start is at the member's address.
             Some(recorded) => recorded.is_exclusive && (is_me || !is_dialed),
-            // A follower that could not dial the previous start will hardly reach this one. Waiting
-            // for its request would let the member serve before that follower counts it.
-            None if is_dialed && !is_requested && recorded.is_none() => return None,
+            None if is_dialed && !is_requested => return None,
             None => !is_dialed,
         };
         Some(RecordedStart { member, nonce, is_exclusive })
