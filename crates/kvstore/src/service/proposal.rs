@@ -265,7 +265,7 @@ impl Proposal {
     pub fn reading(self, keys: Vec<Keys>) -> Result<Proposal, ServiceError> {
         let proposal = Proposal { reads: Some(keys.into()), ..self };
         let (bytes, bytes_max) =
-            (proposal.bytes() as u64, CommandLimits::default().command_bytes_max);
+            (proposal.request_bytes() as u64, CommandLimits::default().command_bytes_max);
         if bytes > u64::from(bytes_max) || proposal.reads().len() > NESTED_ITEMS_MAX {
             return Err(Invalid::TooLarge { part: "request", bytes, bytes_max }.into());
         }
@@ -276,7 +276,12 @@ impl Proposal {
         self.reads.as_deref().unwrap_or_default()
     }
 
+    /// The memory that it takes.
     pub(super) fn bytes(&self) -> usize {
+        self.request_bytes() + self.compressed.as_deref().map_or(0, CompressedSuffix::bytes)
+    }
+
+    fn request_bytes(&self) -> usize {
         self.command().len() + keys_bytes(self.reads())
     }
 
@@ -356,6 +361,7 @@ mod tests {
         let envelope = Envelope { is_forwarded: true, ..Envelope::default() };
         let mut proposal = put(None);
         proposal.compress(&mut Compressor::new(Compression::Always));
+        assert!(proposal.bytes() > put(None).bytes());
         for session in [tag(1), tag(1 << 40)] {
             proposal.leave_session();
             proposal.session = session;

@@ -103,6 +103,11 @@ impl CompressedSuffix {
         Self { block: lz4_flex::block::compress(suffix), expanded_bytes: suffix.len() }
     }
 
+    /// The memory that it takes.
+    pub(crate) fn bytes(&self) -> usize {
+        self.block.capacity()
+    }
+
     /// The whole command of a compressed entry.
     pub(crate) fn of_entry(entry: &[u8]) -> Option<Self> {
         let (block, expanded_bytes) = parse(entry)?;
