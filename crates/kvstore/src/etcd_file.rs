@@ -187,7 +187,12 @@ fn next_batch<'a>(versions: impl Iterator<Item = &'a Record>) -> Vec<&'a Record>
 
 /// A revision, and a position among its changes. There is room for the mark of a delete.
 fn revision_key((revision, position): (Revision, u64)) -> ArrayVec<u8, 18> {
-    revision.0.to_be_bytes().into_iter().chain(*b"_").chain(position.to_be_bytes()).collect()
+    let mut key = [b'_'; 18];
+    key[..8].copy_from_slice(&revision.0.to_be_bytes());
+    key[9..17].copy_from_slice(&position.to_be_bytes());
+    let mut key = ArrayVec::from(key);
+    key.truncate(17);
+    key
 }
 
 fn conf_state(configuration: &Configuration) -> String {
