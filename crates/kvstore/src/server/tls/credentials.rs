@@ -15,6 +15,7 @@ use rustls::version::{TLS12, TLS13};
 use rustls::{ClientConfig, ServerConfig, SupportedCipherSuite, SupportedProtocolVersion};
 
 use super::allowed_names::RestrictedVerifier;
+use super::key_exchange::X25519MlKem768;
 use super::paths::{Files, Paths, ProfilePaths, file_error};
 use super::peer_names::{PeerNames, PeerVerifier};
 use crate::clock::{unix_now, unix_time};
@@ -64,7 +65,9 @@ impl Profile {
         let verifier = trust.map(|trust| -> Arc<dyn ClientCertVerifier> {
             Arc::new(RestrictedVerifier { chains: trust.clients, allowed, revoked_serials })
         });
-        let mut config = ServerConfig::builder_with_provider(restricted_provider(protocol))
+        let mut provider = restricted_provider(protocol);
+        provider.kx_groups.push(&X25519MlKem768);
+        let mut config = ServerConfig::builder_with_provider(provider.into())
             .with_protocol_versions(&versions(protocol))
             .map_err(|error| file_error(&paths.identity.cert, error))?
             .with_client_cert_verifier(
@@ -112,7 +115,7 @@ impl Dialer {
             names: names.clone(),
             allowed: paths.allowed.clone(),
         });
-        let mut config = ClientConfig::builder_with_provider(restricted_provider(protocol))
+        let mut config = ClientConfig::builder_with_provider(restricted_provider(protocol).into())
             .with_protocol_versions(&versions(protocol))
             .map_err(|error| file_error(&paths.identity.cert, error))?
             .dangerous()
@@ -130,14 +133,14 @@ fn versions(protocol: &TlsProtocol) -> Vec<&'static SupportedProtocolVersion> {
     all.filter(|(name, _)| allowed.contains(name)).map(|(_, version)| version).collect()
 }
 
-fn restricted_provider(protocol: &TlsProtocol) -> Arc<CryptoProvider> {
+fn restricted_provider(protocol: &TlsProtocol) -> CryptoProvider {
     let (mut provider, listed) = (CryptoProvider::clone(&provider()), &protocol.cipher_suites);
     provider.cipher_suites.retain(|suite| {
         matches!(suite, SupportedCipherSuite::Tls13(_))
             || listed.is_empty()
             || listed.iter().any(|name| suite.suite().as_str() == Some(name))
     });
-    Arc::new(provider)
+    provider
 }
 
 /// Everything that was loaded from the files. A kind of connection without a profile is plaintext.
