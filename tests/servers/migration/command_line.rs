@@ -80,6 +80,8 @@ fn own_settings_come_from_a_file_and_from_variables() {
     let line = format!("{variables} {flags}");
     let print = |extra: &str| machine.etcd(&format!("{line} {extra} --print-config"));
     assert!(print("").expect_code(0).stdout.contains("cache = '1GiB'"));
+    let misspelled = machine.etcd(&format!("KVCTL_LIMIT_CACHE=1GiB {flags} --print-config"));
+    assert!(misspelled.expect_code(0).stderr.contains("KVCTL_LIMIT_CACHE is not a setting"));
     let server = machine.start(&line).ready();
     assert!(gateway(&flags).get("/metrics").1.contains("kvctl_client_connections_max 70\n"));
     assert!(server.has_logged("KVCTL_LIMITS_CAHCE is not a setting"));

@@ -63,6 +63,24 @@ pub(super) const FLAGS: [(&str, &[&str]); 28] = [
 const RETENTION: &[&str] = &["auto-compaction-retention"];
 const TRACING: &[&str] = &["enable-distributed-tracing"];
 
+/// The variables without their prefix that are no key of a table. The first three apply to the
+/// server. The others are for client commands, which often share its environment.
+const OTHER_VARIABLES: [&str; 13] = [
+    "CONFIG",
+    "HOLD_FEATURE_LEVEL",
+    "IO_THREADS",
+    "CACERT",
+    "CERT",
+    "CERT_KEY",
+    "ENDPOINTS",
+    "OUTPUT",
+    "PASSWORD",
+    "PASSWORD_FILE",
+    "PLAINTEXT_PASSWORD",
+    "TIMEOUT",
+    "USER",
+];
+
 /// The settings by their table and key.
 #[derive(Clone, Debug, Default)]
 pub(super) struct OwnSettings(BTreeMap<(&'static str, &'static str), OwnSetting>);
@@ -103,12 +121,19 @@ impl OwnSettings {
                 let value = to_toml(&value_of(key, &text.to_string_lossy()));
                 settings.insert((table, *key), OwnSetting { value, source });
             }
-            // Kubernetes sets such variables for a service named `kvctl-http`, so it is no error.
-            let unknown = variables.keys().filter(|name| name.starts_with(&prefix));
-            warnings.extend(unknown.map(|name| format!("{name} is not a setting of kvctl")));
         }
-        let for_tls = variables.keys().filter(|name| name.starts_with("KVCTL_TLS_"));
-        warnings.extend(for_tls.map(|name| format!("{name} is ignored; only flags configure TLS")));
+        // Kubernetes sets such variables for a service named `kvctl`, so they are no error.
+        for name in variables.keys() {
+            match name.strip_prefix("KVCTL_") {
+                Some(rest) if rest.starts_with("TLS_") => {
+                    warnings.push(format!("{name} is ignored; only flags configure TLS"));
+                }
+                Some(rest) if !OTHER_VARIABLES.contains(&rest) => {
+                    warnings.push(format!("{name} is not a setting of `kvctl etcd`"));
+                }
+                _ => {}
+            }
+        }
         Ok(OwnSettings(settings))
     }
 
