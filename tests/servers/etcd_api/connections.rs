@@ -57,6 +57,8 @@ fn a_full_server_refuses_clients_but_serves_probes_and_administration() {
         for command in ["health", "status", "member list", "top --once"] {
             cluster.sh(&format!("kvctl --timeout 60s {command}")).expect_code(0);
         }
+        let status = cluster.sh("kvctl --timeout 60s status");
+        assert!(status.stderr.contains("client connections are in use"), "{}", status.stderr);
         let logged = server.events().wait_for("the limit", LIMIT, |it| it["kind"] == LIMIT_KIND);
         assert!(logged["text"].as_str().unwrap().contains("[limits] connections"), "{logged}");
 
@@ -65,7 +67,7 @@ fn a_full_server_refuses_clients_but_serves_probes_and_administration() {
         for command in ["get a", "set a 1"] {
             eventually("the refusal", LIMIT, || {
                 let run = cluster.sh(&format!("kvctl --timeout 1s {command}"));
-                run.stderr.contains("too many connections").then_some(())
+                run.stderr.contains("s1 has too many connections").then_some(())
             });
         }
         let mut grpc = gateway.connect();

@@ -11,6 +11,7 @@ use std::net::IpAddr;
 use std::rc::Rc;
 use std::sync::Arc;
 
+use raft::node::NodeId;
 use tokio::sync::Notify;
 
 use super::http_connections::HttpConnections;
@@ -65,11 +66,14 @@ impl PendingHandshake {
 }
 
 impl ConnectionLimits {
-    pub(super) fn new(limit: ClientLimit, logger: Option<Logger>) -> Self {
+    pub(super) fn new(limit: ClientLimit, server: Option<(NodeId, Logger)>) -> Self {
+        let (id, logger) = server.unzip();
+        // A client may have been redirected to this server, so the error names it.
+        let name = id.map(|id| format!("{id} has ")).unwrap_or_default();
         Self {
             clients: Permits::new(limit.clients_max),
             reserve: Reserve::new(),
-            refusal: limit.refusal().into(),
+            refusal: (name + &limit.refusal()).into(),
             logger,
             members: Permits::new(MEMBER_CONNECTIONS_MAX),
             unknown_servers: Permits::new(UNKNOWN_SERVER_CONNECTIONS_MAX),

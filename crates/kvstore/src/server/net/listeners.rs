@@ -95,7 +95,8 @@ impl BoundAddresses {
             sockets.extend(bound.listen_for_peers()?.into_iter().map(listener));
         }
         let logger = server.borrow().events.logger().clone();
-        let limits = Rc::new(ConnectionLimits::new(limit, Some(logger)));
+        let limits =
+            Rc::new(ConnectionLimits::new(limit, Some((server.borrow().local.me.id, logger))));
         server.borrow_mut().meter.clients = Some(limits.clients());
         let for_clients = self.http.iter().filter(|_| !settings.config.node.clients_at_addr);
         let reception = Rc::new(Reception {

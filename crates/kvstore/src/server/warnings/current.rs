@@ -31,6 +31,7 @@ impl Server {
         let (local, mut texts) = (&self.local, self.warnings.findings.clone());
         texts.extend(self.own_problems());
         texts.extend(local.comparison().and_then(|comparison| comparison.warning()));
+        texts.extend(self.connection_problem());
         texts.extend(alarm_problem(local));
         texts.extend(prefix_quota_problem(local));
         texts.extend(self.recorder.audit_problem());
@@ -49,6 +50,20 @@ impl Server {
         }
         texts.extend((more > 0).then(|| format!("and {more} more")));
         texts
+    }
+
+    /// Says that the server has no place for another client.
+    fn connection_problem(&self) -> Option<String> {
+        let clients = self.meter.clients.as_ref().filter(|it| it.taken() >= it.count_max())?;
+        let effect = match self.local.as_leader() {
+            // Clients of the binary protocol send their writes to the leader themselves.
+            Some(_) => {
+                "new clients may be refused, and so may the writes of `kvctl` through any member. \
+                 `kvctl leader transfer` lets those continue"
+            }
+            None => "new clients may be refused",
+        };
+        Some(format!("all {} client connections are in use, so {effect}", clients.count_max()))
     }
 
     /// What keeps this server from doing all that it is there for.
