@@ -143,6 +143,11 @@ impl Sender {
             file.until = file.until.max(until);
             return;
         }
+        // A prefetch asks for a whole file, so this is a late update for one that has arrived. It
+        // would never be completed, and would block the files after it.
+        if until < snapshot.bytes {
+            return;
+        }
         if sending.files.len() > 2 * PREFETCHED_FILES_MAX {
             // The file that the receiver has fetched must stay.
             let oldest = sending.files.iter().position(|file| file.is_prefetched);
@@ -334,5 +339,15 @@ mod tests {
         assert!(sender.is_idle());
         assert!(sender.on_fetch(to, snapshot, 0, 15));
         assert_eq!(sender.take_read(), read);
+    }
+
+    #[test]
+    fn a_late_window_update_does_not_block_the_files_that_follow() {
+        let (mut sender, snapshot) = sender();
+        let attachment = |hash| SnapshotId { bytes: 5, hash: [hash; 16], ..snapshot };
+        sender.on_fetch(member(2), attachment(1), 5, 5);
+        sender.on_window_update(member(2), snapshot, 10);
+        sender.on_window_update(member(2), attachment(2), 5);
+        assert_eq!(sender.take_read().map(|chunk| chunk.snapshot), Some(attachment(2)));
     }
 }
