@@ -93,7 +93,7 @@ pub enum LogEntriesError {
 /// A member of a founded cluster.
 ///
 /// Invariants:
-/// - entries are applied in order, each once, and only when committed and on the own disk;
+/// - entries are applied in order, each once, and only when they are committed;
 /// - every proposal, read, change and transfer completes exactly once, unless the replica fails;
 /// - every payload in the node's log matches its checksum;
 /// - after a [`Fatal`] error no turn sends, writes or applies anything.
@@ -553,10 +553,10 @@ impl<M: StateMachine> Replica<M> {
         self.node.status()
     }
 
-    /// Entries of this server's own log, from `from` on, committed or not: at most `count_max`,
-    /// and the first of them even if it has more than `bytes_max`. What cannot be read for people
-    /// cannot be read for the node either: a damaged payload is asked of the others, and after any
-    /// other error the next [`run_once`](Self::run_once) ends this replica.
+    /// Durable or applied entries of this server's log, from `from` on: at most `count_max`, and
+    /// the first of them even if it has more than `bytes_max`. A damaged payload is requested from
+    /// the other servers. After any other error, the next [`run_once`](Self::run_once) stops this
+    /// replica.
     ///
     /// # Errors
     /// They cannot be read.
@@ -569,7 +569,10 @@ impl<M: StateMachine> Replica<M> {
         // A snapshot that is being put in place has begun the log anew before the node knows it.
         let from = from.max(self.log.start().index.next());
         let count_end = Index(from.0.saturating_add(count_max.into()).saturating_sub(1));
-        let to = self.node.status().durable.min(self.log.last().index).min(count_end);
+        if from > self.node.durable() {
+            return Ok(self.node.unsynced_entries(from, count_end, bytes_max).to_vec());
+        }
+        let to = self.node.durable().min(self.log.last().index).min(count_end);
         if from > to {
             return Ok(Vec::new());
         }

@@ -23,8 +23,9 @@ pub struct Actions {
     /// Entries to read back, before `compact` takes them away; answered with
     /// [`Node::on_fetched`](super::Node::on_fetched).
     pub fetch: Vec<Fetch>,
-    /// The state machine is to be written down as it is now, before anything of `apply`;
-    /// answered with [`Node::on_snapshot_written`](super::Node::on_snapshot_written) or
+    /// Take an image of the state machine now, before applying anything of `apply`, and store it
+    /// once [`Node::durable`](super::Node::durable) has reached its position. Then call
+    /// [`Node::on_snapshot_written`](super::Node::on_snapshot_written) or
     /// [`Node::on_snapshot_failed`](super::Node::on_snapshot_failed).
     pub snapshot: Option<SnapshotPoint>,
     /// The log up to this index is not needed any more. It need not go at once.

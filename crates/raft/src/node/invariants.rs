@@ -50,11 +50,11 @@ impl Node {
             let snapshot = self.newest_snapshot();
             assert!(
                 start <= snapshot
-                    && snapshot <= applied
-                    && applied <= commit.min(durable)
+                    && snapshot <= applied.min(durable)
+                    && applied <= commit
                     && commit <= last.index,
-                "compacted {start} <= snapshot {snapshot} <= applied {applied} <= min(committed \
-                 {commit}, durable {durable}), committed <= last {last}"
+                "compacted {start} <= snapshot {snapshot} <= applied {applied} <= committed \
+                 {commit} <= last {last}, and snapshot <= durable {durable}"
             );
         }
         assert!(

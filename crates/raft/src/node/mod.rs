@@ -92,8 +92,8 @@ enum FetchPurpose {
 /// One server's part in the protocol.
 ///
 /// Invariants, asserted after every input and with every [`drain`](Node::drain):
-/// - compacted <= snapshot <= applied <= min(committed, durable), and committed <= last; while
-///   there is no state, nothing is applied;
+/// - compacted <= snapshot <= applied <= committed <= last, and snapshot <= durable; while there
+///   is no state, nothing is applied;
 /// - the term is never below that of the last entry;
 /// - term, commit and applied never go back; a vote changes only when the term grows;
 /// - corrupt entries are part of the log.

@@ -16,7 +16,7 @@ use super::snapshot_transfer::{
 use super::space::SpaceMonitor;
 use super::{Carried, Completion, Replica, Transport};
 use crate::node::{
-    Configuration, Member, Node, SnapshotDecision, SnapshotId, SnapshotOffer, SnapshotPoint,
+    Configuration, Index, Member, Node, SnapshotDecision, SnapshotId, SnapshotOffer, SnapshotPoint,
 };
 use crate::storage::state_machine::StateMachine;
 use crate::storage::{SnapshotError, SnapshotStore};
@@ -35,6 +35,8 @@ pub(super) struct Snapshots<M: StateMachine> {
     sender: Sender,
     pub(super) receiver: Receiver,
     pub(super) jobs: VecDeque<JobKind<M>>,
+    /// The write of a snapshot, until the log is durable up to this index.
+    held_write: Option<(Index, JobKind<M>)>,
     /// Snapshots that are being read again, since a follower reported them as damaged.
     checking: BTreeSet<SnapshotId>,
     pub(super) received: Option<Received<M>>,
@@ -64,6 +66,7 @@ impl<M: StateMachine> Snapshots<M> {
             receiver: Receiver::new(options.piece_bytes_max, options.window_bytes),
             store,
             jobs: VecDeque::new(),
+            held_write: None,
             checking: BTreeSet::new(),
             received: None,
             discarding: 0,
@@ -149,6 +152,8 @@ impl<M: StateMachine> Replica<M> {
             self.snapshots.background_in_ticks = None;
             self.snapshots.jobs.push_back(JobKind::Background(work));
         }
+        let write = self.snapshots.held_write.take_if(|(index, _)| *index <= self.node.durable());
+        self.snapshots.jobs.extend(write.map(|(_, job)| job));
         self.drop_disk_jobs_if_removed();
         self.failure.is_none().then(|| self.snapshots.take_job())?
     }
@@ -214,13 +219,16 @@ impl<M: StateMachine> Replica<M> {
         self.tick_reclaim();
     }
 
-    /// The state is to be written down: it is taken now, and written by a job.
+    /// Takes an image of the state, which a job writes once the log has become durable that far. A
+    /// start that finds a log shorter than the server's own snapshot must conclude that the disk
+    /// has lost acknowledged entries.
     pub(super) fn begin_snapshot(&mut self, point: SnapshotPoint) {
         match &self.machine {
             Some(machine) => {
                 let (image, terms) = (machine.image(), self.node.term_starts().to_vec());
                 self.snapshots.space.is_unsettled = true;
-                self.snapshots.jobs.push_back(JobKind::Write { point, terms, image });
+                self.snapshots.held_write =
+                    Some((point.position.index, JobKind::Write { point, terms, image }));
             }
             None => self.node.on_snapshot_failed(),
         }

@@ -213,7 +213,7 @@ impl Server {
             node.on_fetched(fetch.id, entries.cloned().collect());
         }
         self.shelf.writing = snapshot.or(self.shelf.writing.take());
-        *busy |= self.shelf.is_writing();
+        *busy |= self.shelf.is_writing(node);
         self.shelf.write(id, node, output);
         if let Some(index) = compact {
             self.compact(index, output);

@@ -34,13 +34,13 @@ impl Shelf {
         self.on_disk.last_key_value().map(|(snapshot, it)| (*snapshot, it.clone()))
     }
 
-    pub fn is_writing(&self) -> bool {
-        self.writing.is_some() && !self.held
+    pub fn is_writing(&self, node: &Node) -> bool {
+        !self.held && self.writing.as_ref().is_some_and(|it| it.position.index <= node.durable())
     }
 
     /// Finishes what is being written.
     pub fn write(&mut self, id: NodeId, node: &mut Node, output: &mut String) {
-        if self.held {
+        if !self.is_writing(node) {
             return;
         }
         let Some(SnapshotPoint { position, configuration }) = self.writing.take() else { return };

@@ -74,8 +74,8 @@ impl Node {
         }
     }
 
-    /// Whether an append only raises the commit index. It needs no response, because its position
-    /// was acknowledged before. If that message was lost, the next heartbeat repeats it.
+    /// Whether an append only raises the commit index. It needs no response, because an earlier
+    /// append has requested one for its position. If that is lost, the next heartbeat repeats it.
     fn is_commit_notice(&self, append: &AppendRequest) -> bool {
         let Role::Follower(follower) = &self.role else { return false };
         append.entries.is_empty()

@@ -50,7 +50,7 @@ impl Node {
         self.log.append(Entry { index, term: self.hard_state.term, kind, payload }.into());
     }
 
-    /// Has a leader tell `follower` the current commit index as soon as the follower holds those
+    /// Has a leader tell `follower` the current commit index as soon as it has sent it those
     /// entries, instead of at the next tick. Call it when a client of that follower waits for them.
     pub fn expedite_commit(&mut self, follower: Member) {
         if let Role::Leader(leader) = &mut self.role

@@ -156,9 +156,11 @@ impl Progress {
         self.seq_sent < heartbeat_seq
     }
 
-    /// Whether it holds committed entries without knowing that they are committed.
+    /// Whether it has committed entries without knowing that they are committed. Entries in flight
+    /// count, because the follower applies them before it can acknowledge them.
     pub(in crate::node) fn lacks_commit(&self, commit: Index) -> bool {
-        self.commit_sent < commit.min(self.matched)
+        let sent = self.in_flight.back().map_or(self.matched, |(last, _)| *last);
+        self.commit_sent < commit.min(sent)
     }
 
     /// A client of the follower waits until it knows that `index` is committed.

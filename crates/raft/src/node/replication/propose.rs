@@ -178,10 +178,19 @@ impl Node {
         self.log.evict(bytes_max / IDLE_WINDOW_DIVISOR, unneeded);
     }
 
-    /// Committed and durable entries for the state machine, one portion at a time. Nothing behind a
-    /// corrupt entry is applied, committed or not.
+    /// The applied entries from `from` on that are not on this server's disk yet, and are therefore
+    /// in memory.
+    pub(crate) fn unsynced_entries(&self, from: Index, to: Index, bytes_max: u64) -> Entries {
+        self.log.slice(from, to.min(self.applying), bytes_max).unwrap_or_default()
+    }
+
+    /// Takes committed entries for the state machine, one portion at a time, up to the first
+    /// corrupt entry.
+    ///
+    /// They need not be on this server's disk. A majority has stored them, so this server receives
+    /// the same entries again if it loses them in a crash. A slow disk therefore delays no client.
     pub(in crate::node) fn take_apply(&mut self) -> Entries {
-        let to = self.commit.min(self.verified_index());
+        let to = self.commit.min(self.repair.intact_through());
         let may_apply = self.snapshots.may_apply() && self.applying == self.applied;
         if !may_apply || self.applying >= to {
             return Entries::default();

@@ -189,7 +189,8 @@ impl Node {
 
     /// Drops the cached entries that this server has applied and no follower needs.
     pub(crate) fn evict_applied_entries(&mut self) {
-        self.log.evict(0, self.applied.min(self.pinned().unwrap_or(self.applied)));
+        let unneeded = self.applied.min(self.durability.durable());
+        self.log.evict(0, unneeded.min(self.pinned().unwrap_or(unneeded)));
     }
 
     fn compact_to(&mut self, to: Index) {
