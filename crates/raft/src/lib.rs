@@ -145,9 +145,9 @@
 //! ([`Append`](node::Append)) and holds back everything that depends on it until the caller reports
 //! that the write is durable.
 //!
-//! A disk can also be slow or hang. A leader steps down if a write takes as long as an election
-//! timeout, and it does not start another election until a write completes in time. Otherwise its
-//! heartbeats could prevent the election of a new leader while it serves no clients.
+//! A disk can also be slow or hang. A server applies committed entries without waiting for its own
+//! disk, because a majority already has them. If a write of the leader takes an election timeout,
+//! the leader transfers leadership to a faster voter. If there is none, it continues to lead.
 //!
 //! # Disk corruption
 //!

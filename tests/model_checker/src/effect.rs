@@ -83,11 +83,15 @@ pub(super) fn may_matter(
 }
 
 /// Whether a server whose floor is not below `term` is in it, in one of these roles; if it is not,
-/// it never will be.
+/// it never will be. A pre-candidate that has voted for itself may become a candidate again.
 fn may_be(server: &Local, term: Term, roles: &[RoleName]) -> bool {
-    server.floor <= term
-        && server.term == term
-        && server.role.is_some_and(|role| roles.contains(&role))
+    let role = match server.role {
+        Some(RoleName::PreCandidate) if server.vote == Some(server.server.member()) => {
+            Some(RoleName::Candidate)
+        }
+        role => role,
+    };
+    server.floor <= term && server.term == term && role.is_some_and(|role| roles.contains(&role))
 }
 
 /// Whether answers to a question about this campaign may still be counted, and lead to a campaign

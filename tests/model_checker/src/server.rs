@@ -44,6 +44,10 @@ impl Server {
         server
     }
 
+    pub(super) fn member(&self) -> raft::node::Member {
+        self.config.me
+    }
+
     pub(super) fn node(&self) -> Option<&Node> {
         self.node.as_ref()
     }

@@ -24,6 +24,9 @@ const WEIGHT: u32 = 16;
 /// A longer write counts as this long, so that one outlier on a fast disk changes nothing.
 const SAMPLE_MAX: Duration = Duration::from_millis(16);
 
+/// One write that takes this long moves the log at once. A second one could cause an election.
+const STALL: Duration = Duration::from_millis(100);
+
 /// With I/O threads, the event loop limits the throughput, so it does not sync while so many
 /// requests are in flight. They share the cost of the hand-offs.
 const BUSY_REQUESTS: usize = 16;
@@ -64,6 +67,9 @@ impl SyncPolicy {
             return false;
         }
         self.average = (self.average * (WEIGHT - 1) + took.min(SAMPLE_MAX)) / WEIGHT;
+        if took >= STALL {
+            self.average = self.average.max(SLOW);
+        }
         self.fast_since = (self.average < FAST).then(|| self.fast_since.unwrap_or(now));
         let mode = match self.fast_since {
             Some(since) if now >= since + FAST_FOR => WriteMode::Inline,
@@ -114,9 +120,11 @@ mod tests {
     }
 
     #[test]
-    fn one_stall_changes_nothing_but_frequent_stalls_do() {
-        let once = [(100, &[300][..]), (1, &[3_000_000]), (100, &[300])];
+    fn one_outlier_changes_nothing_but_frequent_outliers_and_one_stall_do() {
+        let once = [(100, &[300][..]), (1, &[90_000]), (100, &[300])];
         assert_eq!(changes(WalMode::Auto, &once), []);
+        let stall = [(100, &[300][..]), (1, &[1_200_000]), (100, &[300])];
+        assert_eq!(changes(WalMode::Auto, &stall), [(101, WriteMode::Background)]);
         let frequent = changes(WalMode::Auto, &[(10_000, &[300, 300, 300, 20_000])]);
         assert_eq!(frequent, [(12, WriteMode::Background)]);
     }

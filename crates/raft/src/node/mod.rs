@@ -52,7 +52,9 @@ pub use actions::{
 pub use config::Config;
 pub use disk::DeleteReserve;
 pub use election::TransferError;
-pub use events::{CampaignBlocker, DamageEvent, Event, StepDown, VoteKind, VoteRefusal};
+pub use events::{
+    CampaignBlocker, DamageEvent, Event, StepDown, TransferReason, VoteKind, VoteRefusal,
+};
 pub use membership::{
     AddressUrls, Change, ChangeError, Configuration, ConfigurationError, ConfigurationParts,
     Learner, LearnerPlan, RecordedStart, Reservation, ReservationChange, ReservedRole, Start,
@@ -205,18 +207,18 @@ impl Node {
         self.tick_orphans();
         self.space.tick();
         self.record_ticks_left = self.record_ticks_left.saturating_sub(1);
-        let (term, me) = (self.hard_state.term, self.config.me);
+        let is_election_stalled = self.is_storing_vote() && self.known_leader().is_none();
         let timeout_ticks = self.read_index_timeout_ticks();
         match &mut self.role {
+            // The election cannot fail before this server's vote has left. Starting another would
+            // put the next vote behind this one, and so on for ever.
+            _ if is_election_stalled => {}
             Role::Follower(follower) => {
                 follower.reads.tick(timeout_ticks);
                 if follower.timer.tick() {
                     self.start_pre_vote();
                 }
             }
-            // Nobody was asked yet, so nobody is waited for. To start over would put the next vote
-            // behind this one, and so on for ever.
-            Role::Candidate(_) if !self.durability.is_vote_durable(term, me) => {}
             Role::PreCandidate(campaign) | Role::Candidate(campaign) => {
                 if campaign.timer.tick() {
                     self.start_pre_vote();

@@ -58,6 +58,8 @@ pub(super) struct Campaign {
     pub(super) term: Term,
     /// Each voter's answer; the first one counts.
     pub(super) votes: BTreeMap<Member, VoteAnswer>,
+    /// If this pre-candidate was a candidate until its timeout, the answers of that election.
+    pub(super) undecided: Option<BTreeMap<Member, VoteAnswer>>,
     /// Ticks without a leader when the campaign began.
     pub(super) silent_ticks: u32,
     pub(super) timer: ElectionTimer,
@@ -84,6 +86,8 @@ pub(super) struct Leader {
     pub(super) unresponsive: Vec<Member>,
     /// Ticks until a leader without disk space tries another transfer.
     pub(super) retry_transfer_in: Option<u32>,
+    /// After a transfer has timed out, the leader does not give way again for so many ticks.
+    pub(super) pause_ticks_left: u32,
 }
 
 /// Counts ticks since there was last a reason not to campaign.

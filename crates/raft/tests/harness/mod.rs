@@ -86,6 +86,7 @@ impl Cluster {
             "limit" => self.limit(arguments)?,
             "trace" => self.trace = arguments == ["on"],
             "tick" => self.tick(arguments)?,
+            "run" => self.run_for(arguments, output)?,
             "due" => {
                 let id = server_id(arguments.first())?;
                 let ticks = self.server(id)?.node()?.ticks_until_due();
@@ -235,6 +236,16 @@ impl Cluster {
         let server = self.server(server_id(arguments.first())?)?;
         for _ in 0..count {
             server.node()?.tick();
+        }
+        Ok(())
+    }
+
+    /// Lets ticks pass on all running servers, and delivers the messages after each.
+    fn run_for(&mut self, arguments: &[&str], output: &mut String) -> Outcome {
+        let count: u32 = arguments.first().and_then(|it| it.parse().ok()).ok_or("no ticks")?;
+        for _ in 0..count {
+            self.servers.values_mut().filter_map(|it| it.node().ok()).for_each(|it| it.tick());
+            self.run("settle", output)?;
         }
         Ok(())
     }

@@ -169,7 +169,7 @@ pub fn event(event: &Event) -> String {
             format!("from {index} on: {}", configuration(members))
         }
         Event::Removed { index } => format!("is out of the cluster since {index}"),
-        Event::TransferBegun { to } => format!("hands over to {to}"),
+        Event::TransferBegun { to, .. } => format!("hands over to {to}"),
         Event::TransferTimedOut { to } => format!("gives up handing over to {to}"),
         Event::VoteRequestAnswered { candidate, term, vote_kind, refusal } => {
             let kind = kind(*vote_kind);
@@ -203,7 +203,6 @@ pub fn event(event: &Event) -> String {
         Event::SteppedDown { term, reason } => match reason {
             StepDown::LaterTerm(later) => format!("steps down in {term}: term {later} has begun"),
             StepDown::NoQuorum => format!("steps down in {term}: no quorum"),
-            StepDown::SlowDisk => format!("steps down in {term}: its disk is slow"),
             StepDown::NotAVoter => format!("steps down in {term}: it does not vote"),
             StepDown::NoSpace => format!("steps down in {term}: a majority has no room"),
             StepDown::Damaged => format!("steps down in {term}: it lost what it has not applied"),
@@ -261,7 +260,6 @@ fn why_it_waits(blocker: CampaignBlocker) -> String {
         CampaignBlocker::NotListed => "it is not listed".into(),
         CampaignBlocker::NoState => "it has no state".into(),
         CampaignBlocker::Damaged(entries) => format!("{entries} damaged"),
-        CampaignBlocker::SlowDisk => "its disk is slow".into(),
         CampaignBlocker::Forked { leader } => format!("{leader} lacks committed entries"),
     }
 }

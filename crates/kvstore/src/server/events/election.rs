@@ -3,7 +3,9 @@
 use std::fmt;
 use std::time::Duration;
 
-use raft::node::{CampaignBlocker, CampaignReason, NodeId, StepDown, Term, VoteKind, VoteRefusal};
+use raft::node::{
+    CampaignBlocker, CampaignReason, NodeId, StepDown, Term, TransferReason, VoteKind, VoteRefusal,
+};
 
 use super::description::{Names, event};
 use crate::event::field::milliseconds;
@@ -138,10 +140,18 @@ pub(super) fn stepped_down(term: Term, reason: StepDown) -> Record {
         .line("steps down", format!("as leader of term {term}: {reason}"))
 }
 
-pub(super) fn transfer_begun(to: NodeId) -> Record {
-    event("hands-over")
-        .field("to", to)
-        .line("hands over", format!("leadership to {to}; writes wait until the transfer completes"))
+pub(super) fn transfer_begun(to: NodeId, reason: TransferReason) -> Record {
+    let why = match reason {
+        TransferReason::Requested | TransferReason::RequestedAny => "",
+        TransferReason::Removal => ", because this server is no longer a voter",
+        TransferReason::NoSpace => ", because this server's disk is full",
+        TransferReason::DamagedAttachment => ", because a value file of this server is damaged",
+        TransferReason::SlowDisk => ", because this server's disk is much slower",
+    };
+    event("hands-over").field("to", to).line(
+        "hands over",
+        format!("leadership to {to}{why}; writes wait until the transfer completes"),
+    )
 }
 
 pub(super) fn transfer_timed_out(to: NodeId) -> Record {
@@ -191,7 +201,6 @@ impl fmt::Display for Blocker {
             CampaignBlocker::Damaged(entries) => {
                 write!(f, "its log has damaged entries ({entries})")
             }
-            CampaignBlocker::SlowDisk => write!(f, "its disk is slow"),
             CampaignBlocker::Forked { leader } => f.write_str(&fork_warning(leader)),
         }
     }
@@ -216,7 +225,6 @@ impl fmt::Display for StepDownReason {
             StepDown::NoQuorum => {
                 write!(f, "no response from a majority within an election timeout")
             }
-            StepDown::SlowDisk => write!(f, "a disk write took longer than an election timeout"),
             StepDown::NotAVoter => write!(f, "this server is not a voter"),
             StepDown::Damaged => write!(f, "an unapplied log entry is damaged"),
             StepDown::NoSpace => {

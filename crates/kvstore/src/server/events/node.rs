@@ -32,7 +32,7 @@ pub(super) fn describe(event: &Event, tick: Duration) -> Record {
         Event::LeaderCrashed { leader, term } => election::leader_crashed(*leader, *term),
         Event::CannotCampaign { blocker } => election::cannot_campaign(*blocker),
         Event::SteppedDown { term, reason } => election::stepped_down(*term, *reason),
-        Event::TransferBegun { to } => election::transfer_begun(*to),
+        Event::TransferBegun { to, reason } => election::transfer_begun(*to, *reason),
         Event::TransferTimedOut { to } => election::transfer_timed_out(*to),
         Event::MembersChanged { index, configuration } => members::changed(*index, configuration),
         Event::Removed { index } => members::removed(*index),

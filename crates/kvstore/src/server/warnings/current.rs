@@ -97,8 +97,8 @@ impl Server {
         if status.state_machine == StateMachineStatus::Missing {
             texts.push("the server has no usable state and is waiting for a snapshot".to_owned());
         }
-        if status.campaign_blocker == Some(CampaignBlocker::SlowDisk) {
-            let text = "the disk is slow; the server will not lead until the disk is fast again";
+        if local.node().is_some_and(raft::node::Node::has_slow_disk) {
+            let text = "the disk is slow; the server leads only if no other voter is faster";
             texts.push(text.to_owned());
         }
         if let Some(CampaignBlocker::Forked { leader }) = status.campaign_blocker {

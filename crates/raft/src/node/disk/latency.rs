@@ -1,21 +1,35 @@
-//! A server with a slow disk does not lead. With the disk on a thread of its own, a leader whose
-//! disk hangs would go on sending heartbeats, and no other leader could be elected
-//! (hashicorp/raft#503, #683; etcd-io/etcd#13527). With the disk on the node's own thread
-//! heartbeats stop by themselves; there the rule matters afterwards: a leader steps down before it
-//! does anything else.
+//! How a slow disk affects leadership. No rule here is needed for safety.
 //!
-//! A write that waits is measured in ticks. If the caller could give no ticks meanwhile, it says at
-//! the end how long the write took. Afterwards the server does not campaign until a write has
-//! completed in time. If there is nothing to write, it writes its term and vote once more to find
-//! out.
+//! If the disk has its own thread, a leader whose disk hangs keeps sending heartbeats, so no other
+//! leader is elected (hashicorp/raft#503, #683; etcd-io/etcd#13527). It must give way by itself.
+//! But all disks may be slow for the same reason, and then a slow cluster is better than none:
+//!
+//! - A leader transfers leadership only if another voter has stored the same entries much faster.
+//! - A server with a slow disk campaigns after the others, but it does campaign.
+//! - A leader whose own disk stalls waits longer for its quorum, which may be stalled too.
+//!
+//! A write that waits is measured in ticks. If the write has blocked the caller, the caller reports
+//! its duration afterwards.
 
 use std::collections::VecDeque;
 
 use crate::node::Node;
 use crate::node::actions::Append;
-use crate::node::events::{Event, StepDown};
+use crate::node::events::{Event, TransferReason};
+use crate::node::membership::Voter;
 use crate::node::role::Role;
-use crate::node::types::Ticket;
+use crate::node::types::{Index, Ticket};
+
+/// Another voter is faster if it needs at most this fraction of the leader's time. Equal disks
+/// differ by up to a factor of two, because a write may have to wait for the previous sync.
+const FASTER_DIVISOR: u32 = 4;
+
+/// A slow write is forgotten after so many of the longest election timeouts, because an idle server
+/// has no further write that could show a recovery.
+const SLOW_TIMEOUTS: u32 = 5;
+
+/// A stall of its own disk extends a leader's quorum check by at most so many election timeouts.
+const STALL_TIMEOUTS_MAX: u32 = 4;
 
 /// How long the writes of this server take.
 #[derive(Clone, Debug, Default)]
@@ -24,12 +38,20 @@ pub(in crate::node) struct DiskLatency {
     waiting: VecDeque<Waiting>,
     /// The latest write took an election timeout or longer, or still does.
     is_slow: bool,
+    /// For how much longer the last such write is remembered.
+    slow_ticks_left: u32,
+    /// The longest time that a write has waited, less the time since then.
+    stall_ticks: u32,
 }
 
 #[derive(Clone, Debug)]
 struct Waiting {
     ticket: Ticket,
+    /// Its last entry, if it has entries.
+    last: Option<Index>,
     ticks: u32,
+    /// The part of `ticks` in which no other voter had stored the entries.
+    unstored_ticks: u32,
     kind: AppendKind,
 }
 
@@ -45,7 +67,8 @@ impl DiskLatency {
     /// An append was given to the disk.
     pub(in crate::node) fn on_handed_out(&mut self, append: &Append) {
         let kind = if append.is_empty() { AppendKind::Empty } else { AppendKind::Write };
-        self.waiting.push_back(Waiting { ticket: append.ticket, ticks: 0, kind });
+        let (ticket, last) = (append.ticket, append.entries.last().map(|entry| entry.index));
+        self.waiting.push_back(Waiting { ticket, last, ticks: 0, unstored_ticks: 0, kind });
     }
 
     /// It completed; its owner says how many ticks it was kept from giving meanwhile. Returns how
@@ -55,29 +78,61 @@ impl DiskLatency {
         (done.kind == AppendKind::Write).then_some(done.ticks.max(took_ticks))
     }
 
-    /// A tick; returns for how many the oldest write has waited.
-    fn tick(&mut self) -> u32 {
-        for waiting in &mut self.waiting {
-            waiting.ticks = waiting.ticks.saturating_add(1);
+    /// Counts a tick, in which another voter has stored the log up to `stored`. Returns how long
+    /// the oldest write has waited, and the longest that the other voters have taken for one.
+    fn tick(&mut self, stored: Index) -> (u32, u32) {
+        let (mut own, mut others) = (0, 0);
+        for write in self.waiting.iter_mut().filter(|it| it.kind == AppendKind::Write) {
+            write.ticks = write.ticks.saturating_add(1);
+            if write.last.is_none_or(|last| last > stored) {
+                write.unstored_ticks = write.unstored_ticks.saturating_add(1);
+            }
+            (own, others) = (own.max(write.ticks), others.max(write.unstored_ticks));
         }
-        let mut writes = self.waiting.iter().filter(|waiting| waiting.kind == AppendKind::Write);
-        writes.next().map_or(0, |oldest| oldest.ticks)
+        self.slow_ticks_left = self.slow_ticks_left.saturating_sub(1);
+        self.stall_ticks = self.stall_ticks.saturating_sub(1).max(own);
+        (own, others)
+    }
+
+    /// Whether any recent write took an election timeout, even if later ones were fast.
+    pub(in crate::node) fn was_slow(&self) -> bool {
+        self.slow_ticks_left > 0
     }
 
     /// Everything that decides what comes next: of the names of appends only their order does.
-    fn comparable(&self) -> (bool, Vec<(u32, bool)>) {
-        let waiting = self.waiting.iter().map(|it| (it.ticks, it.kind == AppendKind::Write));
-        (self.is_slow, waiting.collect())
+    fn comparable(&self) -> impl std::hash::Hash + Eq {
+        let waiting = self.waiting.iter().map(|it| (it.last, it.ticks, it.unstored_ticks, it.kind));
+        (self.is_slow, self.slow_ticks_left, self.stall_ticks, Vec::from_iter(waiting))
     }
 }
 
 impl Node {
     /// Looks at the writes that wait, once a tick.
     pub(in crate::node) fn tick_disk(&mut self) {
-        let waited = self.disk.tick();
-        if waited >= self.config.election_ticks_min {
-            self.on_slow_disk(waited);
+        let (own, others) = self.disk.tick(self.stored_by_another_voter());
+        if own >= self.config.election_ticks_min {
+            self.on_slow_disk(own);
+            if others <= own / FASTER_DIVISOR && self.others_are_a_quorum() {
+                self.give_way(TransferReason::SlowDisk);
+            }
         }
+    }
+
+    /// On a leader, the longest log that another voter has acknowledged.
+    fn stored_by_another_voter(&self) -> Index {
+        let Role::Leader(leader) = &self.role else { return Index(0) };
+        let matched = |voter: &Voter| Some(leader.progress.get(&voter.member)?.matched());
+        self.membership.current().voters().iter().filter_map(matched).max().unwrap_or_default()
+    }
+
+    /// Whether a successor could be elected without this leader. Otherwise it would depend on the
+    /// same slow disk, and the election would interrupt the reads too.
+    fn others_are_a_quorum(&self) -> bool {
+        let Role::Leader(leader) = &self.role else { return false };
+        self.is_quorum(|voter| {
+            let progress = leader.progress.get(&voter.member);
+            progress.is_some_and(|it| it.silent_ticks() < self.config.election_ticks_min)
+        })
     }
 
     /// Measures a completed write, before anything else follows from it.
@@ -92,7 +147,7 @@ impl Node {
     }
 
     /// The disk blocked the caller of this node for so many ticks, while it read or repaired
-    /// something. A leader steps down for that too.
+    /// something. That counts like a slow write.
     pub fn on_blocked(&mut self, ticks: u32) {
         if ticks >= self.config.election_ticks_min {
             self.on_slow_disk(ticks);
@@ -100,39 +155,28 @@ impl Node {
     }
 
     fn on_slow_disk(&mut self, ticks: u32) {
-        // Nobody could lead in its place.
+        // No other server could lead in its place.
         if self.is_singleton() {
             return;
         }
+        self.disk.slow_ticks_left = SLOW_TIMEOUTS * self.config.election_ticks_max;
         if !self.disk.is_slow {
             self.disk.is_slow = true;
             self.events.push(Event::DiskSlow { ticks });
         }
-        match &self.role {
-            // Sending `TimeoutNow` needs no disk. If the successor lacks entries, or is in a later
-            // term, it ignores the message, and the others elect a leader after their election
-            // timeouts.
-            Role::Leader(_) => {
-                self.send_timeout_now();
-                self.step_down(StepDown::SlowDisk);
-            }
-            Role::PreCandidate(_) | Role::Candidate(_) => self.follow(None),
-            Role::Follower(_) => {}
-        }
     }
 
-    /// Whether this server does not campaign because of its disk. The only voter of a cluster
-    /// always may.
-    pub(in crate::node) fn is_blocked_by_disk(&self) -> bool {
-        self.disk.is_slow && !self.is_singleton()
+    /// Whether this server lets others lead, because its latest write took an election timeout.
+    #[must_use]
+    pub fn has_slow_disk(&self) -> bool {
+        self.disk.is_slow && self.disk.was_slow() && !self.is_singleton()
     }
 
-    /// The election timeout is over, but the disk was slow. Unless a write is under way, one is
-    /// made to find out whether it still is.
-    pub(in crate::node) fn probe_disk(&mut self) {
-        if self.disk.waiting.is_empty() {
-            self.durability.rewrite_state();
-        }
+    /// How long a leader may be without its quorum. A follower that syncs on its event loop is
+    /// silent for as long as its disk stalls.
+    pub(in crate::node) fn quorum_timeout_ticks(&self) -> u32 {
+        let timeout = self.config.election_ticks_min;
+        timeout + self.disk.stall_ticks.min(STALL_TIMEOUTS_MAX * timeout)
     }
 }
 

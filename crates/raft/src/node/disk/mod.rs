@@ -1,7 +1,7 @@
 //! What the disk means for the protocol.
 //!
 //! - `durability`: a message that depends on a write is sent after the sync.
-//! - `latency`: a server with a slow disk does not lead.
+//! - `latency`: a server with a slow disk lets a faster one lead.
 //! - `space`: a server without free space accepts no entries, and lets another lead.
 //! - `repair`: entries that are damaged here are fetched from other members. `corrupt_entries`
 //!   lists them, `repair_requests` says which member is asked next.

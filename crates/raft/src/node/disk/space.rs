@@ -14,7 +14,7 @@
 //! that make the state smaller. The node cannot read commands, so the replica tells them apart and
 //! calls [`Node::propose_deletes`] and [`Node::step_deletes`] for them.
 
-use crate::node::events::StepDown;
+use crate::node::events::{StepDown, TransferReason};
 use crate::node::membership::Voter;
 use crate::node::message::{Envelope, Message};
 use crate::node::role::Role;
@@ -154,7 +154,7 @@ impl Node {
     /// A batch of so many bytes was refused for lack of disk space.
     pub(in crate::node) fn on_no_space(&mut self, bytes: u64) {
         if self.refused_proposal_bytes.replace(bytes).is_none() {
-            self.transfer_for_space();
+            self.give_way(TransferReason::NoSpace);
         } else if let Role::Leader(leader) = &mut self.role {
             // It was elected although it lacks space, and the others may have some by now.
             let pause = self.config.election_ticks_max.saturating_mul(YIELD_TIMEOUTS);
@@ -213,10 +213,10 @@ impl Node {
         }
     }
 
-    /// Whether this server lets others lead, because a majority had no space for its entries or
-    /// because it is quarantined. It campaigns later than they do, and accepts no transfer.
+    /// Whether this server lets others lead, because a majority had no space for its entries, it is
+    /// quarantined, or its disk is slow. It campaigns later than they do, and accepts no transfer.
     pub(in crate::node) fn is_yielding(&self) -> bool {
-        self.space.yield_ticks_left > 0 || self.is_quarantined
+        self.space.yield_ticks_left > 0 || self.is_quarantined || self.has_slow_disk()
     }
 
     /// Ticks that this server adds to its election timeout, so that others campaign first.

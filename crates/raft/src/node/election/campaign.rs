@@ -5,7 +5,7 @@ use crate::node::events::{CampaignBlocker, Event, VoteKind};
 use crate::node::membership::Voter;
 use crate::node::message::{CampaignReason, Message};
 use crate::node::role::{Campaign, ElectionTimer, Role};
-use crate::node::types::{Index, Member, NodeId, Term};
+use crate::node::types::{HardState, Index, Member, NodeId, Term};
 use crate::node::{Node, SINGLETON_ELECTION_TICKS};
 use std::collections::BTreeMap;
 
@@ -31,11 +31,17 @@ impl Node {
             }
             Role::Leader(_) => 0,
         };
+        let undecided = match &mut self.role {
+            Role::Candidate(campaign) => Some(std::mem::take(&mut campaign.votes)),
+            Role::PreCandidate(campaign) => campaign.undecided.take(),
+            Role::Follower(_) | Role::Leader(_) => None,
+        };
         self.leave_role(None);
         let campaign = self.hard_state.term.next();
         let timer = self.next_timer();
         let votes = BTreeMap::from([(me, VoteAnswer::Granted)]);
-        self.role = Role::PreCandidate(Campaign { term: campaign, votes, silent_ticks, timer });
+        self.role =
+            Role::PreCandidate(Campaign { term: campaign, votes, undecided, silent_ticks, timer });
         let asked =
             self.send_to_voters(&Message::PreVoteRequest { campaign, last: self.log.last() });
         self.events.push(Event::PreVoteStarted { campaign, silent_ticks, asked });
@@ -57,7 +63,7 @@ impl Node {
         self.hard_state.vote = Some(me);
         let timer = self.next_timer();
         let votes = BTreeMap::new();
-        self.role = Role::Candidate(Campaign { term, votes, silent_ticks, timer });
+        self.role = Role::Candidate(Campaign { term, votes, undecided: None, silent_ticks, timer });
         let asked = self.send_to_voters(&Message::VoteRequest { last: self.log.last(), reason });
         self.events.push(Event::ElectionStarted { term, silent_ticks, reason, asked });
     }
@@ -83,6 +89,9 @@ impl Node {
         vote_kind: VoteKind,
         answer: VoteAnswer,
     ) {
+        if vote_kind == VoteKind::Vote && answer != VoteAnswer::Refused {
+            self.resume_election(from);
+        }
         let campaign = match &mut self.role {
             Role::PreCandidate(campaign) if vote_kind == VoteKind::PreVote => campaign,
             Role::Candidate(campaign) if vote_kind == VoteKind::Vote => campaign,
@@ -95,6 +104,28 @@ impl Node {
         campaign.votes.insert(from, answer);
         self.events.push(Event::VoteReceived { voter: from.id, term, vote_kind, granted });
         self.count_votes();
+    }
+
+    /// A vote has arrived after the election timeout. If it were ignored, a voter whose disk takes
+    /// that long could never complete a quorum.
+    ///
+    /// The pre-vote since then has changed neither the term, the vote nor the log of this server,
+    /// so it is in the same state as a candidate whose timeout was longer.
+    fn resume_election(&mut self, voter: Member) {
+        if let Role::PreCandidate(campaign) = &mut self.role
+            && let Some(votes) = campaign.undecided.take_if(|votes| !votes.contains_key(&voter))
+        {
+            let (term, silent_ticks) = (self.hard_state.term, campaign.silent_ticks);
+            let timer = self.new_timer();
+            self.role =
+                Role::Candidate(Campaign { term, votes, undecided: None, silent_ticks, timer });
+        }
+    }
+
+    /// Whether this server has voted in its term, and that vote cannot be sent or counted yet.
+    pub(in crate::node) fn is_storing_vote(&self) -> bool {
+        let HardState { term, vote } = self.hard_state;
+        vote.is_some_and(|vote| !self.durability.is_vote_durable(term, vote))
     }
 
     /// The own vote counts once it is on the disk.
@@ -158,7 +189,7 @@ impl Node {
             let lost = floor.index.0.saturating_sub(self.log.last().index.0);
             return Some(CampaignBlocker::Damaged(lost.max(1)));
         }
-        self.is_blocked_by_disk().then_some(CampaignBlocker::SlowDisk)
+        None
     }
 
     /// Why this server may not campaign in its configuration or state.
@@ -188,9 +219,6 @@ impl Node {
 
     /// The election timeout is over, but this server may not campaign.
     pub(in crate::node) fn wait_for_leader(&mut self, blocker: CampaignBlocker) {
-        if blocker == CampaignBlocker::SlowDisk {
-            self.probe_disk();
-        }
         self.follow(None);
         if let Role::Follower(follower) = &mut self.role
             && !std::mem::replace(&mut follower.blocker_reported, true)

@@ -85,6 +85,7 @@ impl Node {
             transfer: None,
             unresponsive: Vec::new(),
             retry_transfer_in: None,
+            pause_ticks_left: 0,
         });
         self.track_members();
         self.track_former_members();
@@ -108,7 +109,7 @@ impl Node {
     /// counts itself unless it has corrupt entries, since then it cannot commit with its own log
     /// either.
     pub(in crate::node) fn check_quorum(&mut self) {
-        let (me, silent_max) = (self.config.me, self.config.election_ticks_min);
+        let (me, silent_max) = (self.config.me, self.quorum_timeout_ticks());
         let Role::Leader(leader) = &self.role else { return };
         let whole = !self.repair.is_damaged();
         let is_here = |voter: &Voter| match leader.progress.get(&voter.member) {

@@ -9,7 +9,7 @@
 
 use crate::node::Node;
 use crate::node::actions::{TransferEnded, TransferOutcome};
-use crate::node::events::{Event, StepDown};
+use crate::node::events::{Event, StepDown, TransferReason as Reason};
 use crate::node::message::{CampaignReason, Message};
 use crate::node::replication::Progress;
 use crate::node::role::{Leader, Role};
@@ -61,20 +61,9 @@ pub(in crate::node) struct Transfer {
     reason: Reason,
 }
 
-/// Why leadership is transferred.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-enum Reason {
-    /// A caller wants this very server to lead. The end is reported.
-    Requested,
-    /// A caller wants any other server to lead. The end is reported.
-    RequestedAny,
-    /// The leader is no voter of its newest configuration.
-    Removal,
-    /// The leader has no disk space.
-    NoSpace,
-    /// The leader has committed nothing in its term, and cannot send its snapshot.
-    DamagedAttachment,
-}
+/// A transfer that times out has delayed the writes for an election timeout. A leader that gives
+/// way by itself therefore waits for so many timeouts before the next attempt.
+const PAUSE_TIMEOUTS: u32 = 5;
 
 impl Transfer {
     fn new(to: Member, reason: Reason) -> Self {
@@ -190,21 +179,14 @@ impl Node {
         others.rev().max_by_key(fitness).map(|(voter, _)| voter)
     }
 
-    /// Begins a transfer, unless one is under way, because this leader is no voter any more.
-    pub(in crate::node) fn transfer_before_removal(&mut self) {
-        if self.check_may_transfer().is_ok()
+    /// Begins a transfer to the best successor, unless one is in progress.
+    pub(in crate::node) fn give_way(&mut self, reason: Reason) {
+        let may_begin =
+            |leader: &Leader| reason != Reason::SlowDisk || leader.pause_ticks_left == 0;
+        if self.check_may_transfer().is_ok_and(may_begin)
             && let Some(target) = self.best_successor()
         {
-            self.begin_transfer(target, Reason::Removal);
-        }
-    }
-
-    /// Begins a transfer, unless one is under way, because this leader has no disk space.
-    pub(in crate::node) fn transfer_for_space(&mut self) {
-        if self.check_may_transfer().is_ok()
-            && let Some(target) = self.best_successor()
-        {
-            self.begin_transfer(target, Reason::NoSpace);
+            self.begin_transfer(target, reason);
         }
     }
 
@@ -213,10 +195,8 @@ impl Node {
     /// it needs for a repair, and its quorum may depend on the follower that needs the snapshot.
     #[doc(hidden)]
     pub fn on_attachment_damaged(&mut self) {
-        if self.check_may_transfer().is_ok_and(|leader| self.commit < leader.term_start)
-            && let Some(target) = self.best_successor()
-        {
-            self.begin_transfer(target, Reason::DamagedAttachment);
+        if self.check_may_transfer().is_ok_and(|leader| self.commit < leader.term_start) {
+            self.give_way(Reason::DamagedAttachment);
         }
     }
 
@@ -228,7 +208,7 @@ impl Node {
         }
         leader.retry_transfer_in = None;
         leader.transfer = Some(Transfer::new(target, reason));
-        self.events.push(Event::TransferBegun { to: target.id });
+        self.events.push(Event::TransferBegun { to: target.id, reason });
     }
 
     /// A tick of a leader. After an election timeout the transfer is given up, and proposals are
@@ -238,6 +218,7 @@ impl Node {
     pub(in crate::node) fn tick_transfer(&mut self) {
         let ticks_max = self.config.election_ticks_min;
         let Role::Leader(leader) = &mut self.role else { return };
+        leader.pause_ticks_left = leader.pause_ticks_left.saturating_sub(1);
         let Some(transfer) = &mut leader.transfer else { return self.tick_transfer_retry() };
         transfer.ticks += 1;
         transfer.target_ticks += 1;
@@ -258,7 +239,7 @@ impl Node {
         if transfer.reason == Reason::NoSpace {
             leader.retry_transfer_in = Some(ticks_max);
         }
-        leader.transfer = None;
+        (leader.transfer, leader.pause_ticks_left) = (None, PAUSE_TIMEOUTS * ticks_max);
         self.events.push(Event::TransferTimedOut { to: to.id });
     }
 
@@ -271,8 +252,9 @@ impl Node {
         let (Some(transfer), Some(next)) = (&mut leader.transfer, next) else { return };
         let to = std::mem::replace(&mut transfer.to, next).id;
         (transfer.target_ticks, transfer.due) = (0, true);
+        let reason = transfer.reason;
         self.events.push(Event::TransferTimedOut { to });
-        self.events.push(Event::TransferBegun { to: next.id });
+        self.events.push(Event::TransferBegun { to: next.id, reason });
     }
 
     /// No server took over from a leader without disk space. If it still has none, it tries again.
@@ -283,7 +265,7 @@ impl Node {
             leader.retry_transfer_in.filter(|_| is_lacking).map(|ticks| ticks - 1);
         if leader.retry_transfer_in == Some(0) {
             leader.retry_transfer_in = None;
-            self.transfer_for_space();
+            self.give_way(Reason::NoSpace);
         }
     }
 
@@ -298,6 +280,9 @@ impl Node {
             // This leader may never be able to commit, so its proposals may end as unknown.
             Reason::DamagedAttachment if self.commit < leader.term_start => Index(0),
             Reason::DamagedAttachment => last.index,
+            // The commit may depend on the slow disk. The successor has the entries, and commits
+            // them.
+            Reason::SlowDisk => Index(0),
             Reason::Requested | Reason::RequestedAny | Reason::NoSpace => last.index,
             Reason::Removal => self.membership.index().previous(),
         };

@@ -55,6 +55,10 @@ impl Node {
     ) {
         let refusal = if campaign <= self.hard_state.term {
             Some(VoteRefusal::StaleTerm(self.hard_state.term))
+        } else if let Some(vote) = self.hard_state.vote.filter(|_| self.is_storing_vote()) {
+            // Both responses would leave at the same time, so that `from` would always depose the
+            // candidate that has just won.
+            Some(VoteRefusal::VotedFor(vote.id))
         } else {
             self.vote_refusal(from, campaign, last)
         };

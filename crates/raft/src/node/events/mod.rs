@@ -6,7 +6,7 @@ use crate::node::membership::Configuration;
 use crate::node::message::CampaignReason;
 use crate::node::types::{Index, Member, NodeId, Term};
 
-pub use reasons::{CampaignBlocker, StepDown, VoteKind, VoteRefusal};
+pub use reasons::{CampaignBlocker, StepDown, TransferReason, VoteKind, VoteRefusal};
 
 /// What a node did, for the people who watch it. Nothing in the protocol depends on events.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -86,8 +86,8 @@ pub enum Event {
         /// Why.
         blocker: CampaignBlocker,
     },
-    /// A write waits for the disk, or has waited, for an election timeout or longer. Until one
-    /// completes in time this server does not campaign.
+    /// A write waits for the disk, or has waited, for an election timeout or longer. This server lets
+    /// others lead until one completes in time.
     DiskSlow {
         /// For how many ticks.
         ticks: u32,
@@ -165,6 +165,8 @@ pub enum Event {
     TransferBegun {
         /// To whom.
         to: NodeId,
+        /// Why.
+        reason: TransferReason,
     },
     /// The transfer took longer than an election timeout; this leader accepts proposals again.
     TransferTimedOut {

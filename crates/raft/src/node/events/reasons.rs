@@ -40,13 +40,28 @@ pub enum CampaignBlocker {
     NoState,
     /// So many entries of its log are damaged, which it could neither send nor count.
     Damaged(u64),
-    /// Its disk keeps a write waiting for an election timeout or longer.
-    SlowDisk,
     /// A leader lacks entries that are committed here, so this server has left the cluster.
     Forked {
         /// That leader.
         leader: NodeId,
     },
+}
+
+/// Why leadership is transferred.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub enum TransferReason {
+    /// A caller wants this very server to lead. The end is reported.
+    Requested,
+    /// A caller wants any other server to lead. The end is reported.
+    RequestedAny,
+    /// The leader is no voter of its newest configuration.
+    Removal,
+    /// The leader has no disk space.
+    NoSpace,
+    /// The leader has committed nothing in its term, and cannot send its snapshot.
+    DamagedAttachment,
+    /// A write of the leader has taken an election timeout, and another voter is much faster.
+    SlowDisk,
 }
 
 /// Why a leader stopped.
@@ -56,8 +71,6 @@ pub enum StepDown {
     LaterTerm(Term),
     /// No quorum has answered for an election timeout.
     NoQuorum,
-    /// Its disk keeps a write waiting for an election timeout or longer.
-    SlowDisk,
     /// Its configuration is committed and does not let it vote.
     NotAVoter,
     /// An entry that it has not applied is corrupt: it can neither apply it nor send it.

@@ -12,7 +12,7 @@ use std::collections::BTreeMap;
 
 use crate::node::Node;
 use crate::node::actions::{ChangeEnded, ChangeOutcome};
-use crate::node::events::{Event, StepDown};
+use crate::node::events::{Event, StepDown, TransferReason};
 use crate::node::membership::{Change, ChangeError, Configuration, LearnerPlan};
 use crate::node::replication::{Entries, Progress, ProposeError};
 use crate::node::role::Role;
@@ -295,7 +295,7 @@ impl Node {
     /// somebody takes it.
     pub(in crate::node) fn transfer_if_not_voter(&mut self) {
         if !self.membership.current().is_voter(self.config.me) {
-            self.transfer_before_removal();
+            self.give_way(TransferReason::Removal);
         }
     }
 
