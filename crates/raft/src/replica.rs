@@ -199,6 +199,11 @@ impl<M: StateMachine> Replica<M> {
         self.node.set_quarantined(is_quarantined);
     }
 
+    /// See [`Node::set_priority`].
+    pub fn set_priority(&mut self, priority: u8) {
+        self.node.set_priority(priority);
+    }
+
     /// A tenth of a heartbeat has passed.
     pub fn tick(&mut self) {
         self.node.tick();

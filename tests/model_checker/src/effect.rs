@@ -65,6 +65,7 @@ pub(super) fn may_matter(
         }
         Message::TimeoutNow { .. }
         | Message::StartRequest { .. }
+        | Message::Priority { .. }
         | Message::ReadIndexResponse { .. } => !is_over,
         Message::PreVoteRequest { campaign, .. } => {
             may_be_won(sender, *campaign, bounds) || may_learn_term

@@ -94,6 +94,7 @@ impl Settings<'_> {
             self.add_list(&name("http"), server.http.as_ref().map_or(&[][..], |it| &it.advertised));
             self.add_list(&name("http_listen"), server.http_listeners());
             self.add_list(&name("metrics_listen"), &server.metrics_listen);
+            self.add(&name("priority"), self.config.priority_of(&server.id));
         }
     }
 
@@ -106,6 +107,7 @@ impl Settings<'_> {
         self.add_optional("node.bootstrap_majority_after", majority_after);
         self.add("node.exit_when_removed", node.exit_when_removed);
         self.add("node.clients_at_addr", node.clients_at_addr);
+        self.add("node.priority", node.priority);
         self.add("node.io_threads", io_threads.map_or("automatic".into(), |it| it.to_string()));
         self.add("node.slow_request", Time(node.slow_request));
         self.add("node.slow_apply", Time(node.slow_apply));

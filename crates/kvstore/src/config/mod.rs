@@ -174,6 +174,8 @@ pub struct ServerConfig {
     pub http: Option<HttpAddress>,
     /// Where it listens for health checks and metrics only.
     pub metrics_listen: Vec<HttpUrl>,
+    /// Its priority for the leadership, if that is not the one in `[node]`.
+    pub priority: Option<u8>,
 }
 
 impl ServerConfig {
@@ -332,6 +334,12 @@ impl fmt::Display for ConfigLocation {
 }
 
 impl Config {
+    /// The priority of a server for the leadership.
+    #[must_use]
+    pub fn priority_of(&self, id: &str) -> u8 {
+        self.server(id).ok().and_then(|server| server.priority).unwrap_or(self.node.priority)
+    }
+
     /// Finds and reads the configuration: the named file, else the one that `KVCTL_CONFIG` names,
     /// else `./kv.toml` if there is one, else a cluster of the single server s1.
     pub fn discover(named: Option<&Path>) -> Result<Config, ConfigError> {

@@ -20,6 +20,8 @@ pub struct NodeOptions {
     /// Whether `addr` serves clients. If it does not, the HTTP addresses also serve the binary
     /// protocol.
     pub clients_at_addr: bool,
+    /// The leadership moves to the healthy voter with the highest priority.
+    pub priority: u8,
     /// Threads that serve client connections; `None` follows the number of cores.
     pub io_threads: Option<u64>,
     /// A request that takes this long is counted and logged as slow.
@@ -46,6 +48,7 @@ impl Default for NodeOptions {
             bootstrap_majority_after: None,
             exit_when_removed: false,
             clients_at_addr: true,
+            priority: 0,
             io_threads: None,
             slow_request: Duration::from_millis(500),
             slow_apply: Duration::from_millis(100),

@@ -36,14 +36,24 @@ const ELECTION_MAX: Duration = Duration::from_secs(3600);
 const ROOT_KEYS: [&str; 11] = [
     "cluster", "server", "node", "raft", "wal", "limits", "history", "http", "tls", "auth", "audit",
 ];
-const SERVER_KEYS: [&str; 8] =
-    ["id", "name", "addr", "peer_urls", "listen", "http", "http_listen", "metrics_listen"];
-const NODE_KEYS: [&str; 13] = [
+const SERVER_KEYS: [&str; 9] = [
+    "id",
+    "name",
+    "addr",
+    "peer_urls",
+    "listen",
+    "http",
+    "http_listen",
+    "metrics_listen",
+    "priority",
+];
+const NODE_KEYS: [&str; 14] = [
     "data",
     "cluster_exists",
     "bootstrap_majority_after",
     "exit_when_removed",
     "clients_at_addr",
+    "priority",
     "io_threads",
     "slow_request",
     "slow_apply",
@@ -211,6 +221,7 @@ fn node_options(node: &Table<'_>) -> Result<NodeOptions, ConfigError> {
     Ok(NodeOptions {
         data: data(node)?.unwrap_or(defaults.data).in_file(node.file.path),
         cluster_exists: node.flag("cluster_exists")?.unwrap_or(false),
+        priority: servers::priority(node)?.unwrap_or(defaults.priority),
         io_threads: node.number("io_threads", 0..=IO_THREADS_MAX)?,
         bootstrap_majority_after: node.duration("bootstrap_majority_after")?,
         exit_when_removed: node.flag("exit_when_removed")?.unwrap_or(false),

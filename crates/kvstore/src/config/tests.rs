@@ -150,7 +150,7 @@ fn a_misspelt_key_is_answered_with_the_closest() {
         (
             "raft = 1",
             "kv.toml:9: unknown key \"raft\" in [[server]]; valid keys: id, name, addr, \
-             peer_urls, listen, http, http_listen, metrics_listen",
+             peer_urls, listen, http, http_listen, metrics_listen, priority",
         ),
     ]);
 }

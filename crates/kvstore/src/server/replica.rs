@@ -31,6 +31,8 @@ pub(super) struct RunningReplica {
     /// The limit for one follower from feature level 6 on. A server of an earlier release reports a
     /// full disk if it gets more than a batch of its log has room for.
     in_flight_bytes_max: u64,
+    /// The priority from that level on. Earlier releases cannot decode its announcement.
+    priority: u8,
     unapplied_auth: UnappliedAuth,
     comparison: Comparison,
     /// Keeps the directory locked.
@@ -84,6 +86,7 @@ impl RunningReplica {
         Ok(Self {
             driver,
             in_flight_bytes_max,
+            priority: settings.config.priority_of(settings.id.as_str()),
             initial_cluster,
             cluster_id,
             commit_at_start,
@@ -164,6 +167,7 @@ impl RunningReplica {
         self.unapplied_auth.observe(replica);
         if replica.machine().is_some_and(|it| it.store().level() >= FeatureLevel::FENCES) {
             replica.set_in_flight_bytes_max(self.in_flight_bytes_max);
+            replica.set_priority(self.priority);
         }
     }
 

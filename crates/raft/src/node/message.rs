@@ -171,6 +171,11 @@ pub enum Message {
         /// The start that was at its address.
         nonce: u64,
     },
+    /// "I am fit to lead, and have this priority." A follower repeats it in each heartbeat interval.
+    Priority {
+        /// The priority, which is above zero.
+        priority: u8,
+    },
 }
 
 /// Why a server campaigns.
@@ -212,6 +217,7 @@ impl Message {
             Message::StartRequest { .. } => "StartRequest",
             Message::DialsRequest => "DialsRequest",
             Message::Dialed { .. } => "Dialed",
+            Message::Priority { .. } => "Priority",
         }
     }
 }

@@ -73,7 +73,7 @@ pub use types::{
 };
 
 use disk::{DiskLatency, Durability, Repair, SpaceState};
-use election::VoteAnswer;
+use election::{Priorities, VoteAnswer};
 use invariants::LastSeen;
 use membership::Membership;
 use random::Random;
@@ -175,6 +175,7 @@ pub struct Node {
     applying: Index,
     applied: Index,
     last_leader: Option<(Member, Term)>,
+    priorities: Priorities,
     /// Bytes of entries that the disk can take beyond what it was given.
     free_bytes: u64,
     space: SpaceState,
@@ -205,6 +206,7 @@ impl Node {
         self.tick_repair();
         self.tick_snapshots();
         self.tick_orphans();
+        self.tick_priority();
         self.space.tick();
         self.record_ticks_left = self.record_ticks_left.saturating_sub(1);
         let is_election_stalled = self.is_storing_vote() && self.known_leader().is_none();
@@ -356,6 +358,7 @@ impl Node {
             }
             Message::TimeoutNow { last } => self.on_timeout_now(from, last),
             Message::StartRequest { member } => _ = self.append_starts(Some(member)),
+            Message::Priority { priority } => self.on_priority(from, priority),
             // They only carry a term, which is adopted by now.
             Message::StaleTerm
             | Message::PreVoteRequest { .. }

@@ -162,6 +162,7 @@ impl Node {
             applying: applied,
             applied,
             last_leader: None,
+            priorities: Default::default(),
             free_bytes: u64::MAX,
             space: SpaceState::default(),
             refused_proposal_bytes: None,

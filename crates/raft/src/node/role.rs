@@ -4,7 +4,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use super::election::{Transfer, VoteAnswer};
+use super::election::{Contender, Transfer, VoteAnswer};
 use super::membership::Reconfiguration;
 use super::read_index::{FollowerReads, PendingReads};
 use super::replication::{PostponedAppends, Progress};
@@ -88,6 +88,8 @@ pub(super) struct Leader {
     pub(super) retry_transfer_in: Option<u32>,
     /// After a transfer has timed out, the leader does not give way again for so many ticks.
     pub(super) pause_ticks_left: u32,
+    /// The healthy followers that announce a priority.
+    pub(super) contenders: BTreeMap<Member, Contender>,
 }
 
 /// Counts ticks since there was last a reason not to campaign.

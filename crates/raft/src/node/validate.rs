@@ -96,6 +96,7 @@ fn check_envelope(envelope: &Envelope, me: Member) -> Result<(), &'static str> {
         | Message::StartRequest { .. }
         | Message::DialsRequest
         | Message::Dialed { .. }
+        | Message::Priority { .. }
         | Message::StaleTerm
         | Message::HeartbeatAck { .. }
         | Message::ReadIndexRequest { .. } => (Index(0), &[]),

@@ -93,6 +93,9 @@ pub enum MessageBody<'a> {
         member: Member,
         nonce: u64,
     },
+    Priority {
+        priority: u8,
+    },
 }
 
 /// Entries follow each other, so only the first one's place is told, by `previous`.
@@ -156,6 +159,7 @@ impl<'m> MessageBody<'m> {
             Message::StartRequest { member } => MessageBody::StartRequest { member },
             Message::DialsRequest => MessageBody::DialsRequest,
             Message::Dialed { member, nonce } => MessageBody::Dialed { member, nonce },
+            Message::Priority { priority } => MessageBody::Priority { priority },
             Message::VoteRefused => MessageBody::VoteRefused,
             Message::Append { previous, ref entries, commit, heartbeat_seq } => {
                 let entries = entries.iter().map(EntryBody::new).collect();
@@ -211,6 +215,7 @@ impl<'m> MessageBody<'m> {
             MessageBody::StartRequest { member } => Message::StartRequest { member },
             MessageBody::DialsRequest => Message::DialsRequest,
             MessageBody::Dialed { member, nonce } => Message::Dialed { member, nonce },
+            MessageBody::Priority { priority } => Message::Priority { priority },
             MessageBody::VoteRefused => Message::VoteRefused,
             MessageBody::Append { previous, commit, heartbeat_seq, entries } => {
                 let mut index = previous.index;

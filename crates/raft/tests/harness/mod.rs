@@ -86,6 +86,11 @@ impl Cluster {
             "limit" => self.limit(arguments)?,
             "trace" => self.trace = arguments == ["on"],
             "tick" => self.tick(arguments)?,
+            "priority" => {
+                let priority = arguments.get(1).and_then(|it| it.parse().ok());
+                let node = self.server(server_id(arguments.first())?)?.node()?;
+                node.set_priority(priority.ok_or("not a priority")?);
+            }
             "run" => self.run_for(arguments, output)?,
             "due" => {
                 let id = server_id(arguments.first())?;

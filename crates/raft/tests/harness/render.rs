@@ -15,6 +15,7 @@ pub fn envelope(envelope: &Envelope) -> String {
     let Envelope { from, to, term, message } = envelope;
     let details = match message {
         Message::PreVoteRequest { campaign, last } => format!("campaign={campaign} last={last}"),
+        Message::Priority { priority } => priority.to_string(),
         Message::StartRequest { member } | Message::Dialed { member, .. } => member.id.to_string(),
         Message::PreVoteGranted { campaign }
         | Message::PreVoteGrantedIfUnanimous { campaign }
@@ -169,6 +170,7 @@ pub fn event(event: &Event) -> String {
             format!("from {index} on: {}", configuration(members))
         }
         Event::Removed { index } => format!("is out of the cluster since {index}"),
+        Event::TransferPlanned { to, ticks } => format!("will hand over to {to} in {ticks} ticks"),
         Event::TransferBegun { to, .. } => format!("hands over to {to}"),
         Event::TransferTimedOut { to } => format!("gives up handing over to {to}"),
         Event::VoteRequestAnswered { candidate, term, vote_kind, refusal } => {

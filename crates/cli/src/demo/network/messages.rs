@@ -115,6 +115,7 @@ fn kind_of(message: &Message) -> &'static str {
         | Message::StartRequest { .. }
         | Message::DialsRequest
         | Message::Dialed { .. }
+        | Message::Priority { .. }
         | Message::RepairRequest { .. }
         | Message::RepairResponse { .. }
         | Message::SnapshotRequest { .. } => "other",

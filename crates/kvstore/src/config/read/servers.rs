@@ -55,12 +55,26 @@ pub(super) fn read(root: &Table<'_>) -> Result<Vec<ServerConfig>, ConfigError> {
         let http = http::read_address(&server, (&id, &address), &servers)?;
         let metrics_listen = http::read_metrics_listen(&server, &id)?;
         let peer_urls = peer_urls(&server, &address)?;
-        servers.push(ServerConfig { id, name, address, peer_urls, listen, http, metrics_listen });
+        let priority = priority(&server)?;
+        servers.push(ServerConfig {
+            id,
+            name,
+            address,
+            peer_urls,
+            listen,
+            http,
+            metrics_listen,
+            priority,
+        });
     }
     if servers.is_empty() {
         return Err(root.file.error(Some(span.clone()), "no servers are listed", remedy));
     }
     Ok(servers)
+}
+
+pub(super) fn priority(table: &Table<'_>) -> Result<Option<u8>, ConfigError> {
+    Ok(table.number("priority", 0..=u8::MAX.into())?.and_then(|it| it.try_into().ok()))
 }
 
 fn address(server: &Table<'_>) -> Result<Option<String>, ConfigError> {

@@ -140,6 +140,14 @@ pub(super) fn stepped_down(term: Term, reason: StepDown) -> Record {
         .line("steps down", format!("as leader of term {term}: {reason}"))
 }
 
+pub(super) fn transfer_planned(to: NodeId, wait: Duration) -> Record {
+    let seconds = wait.as_secs_f64().ceil();
+    event("transfer-planned").field("to", to).field("wait_ms", wait).group(to.to_string()).line(
+        "priority",
+        format!("{to} has a higher priority, and will lead if it stays healthy for {seconds} s"),
+    )
+}
+
 pub(super) fn transfer_begun(to: NodeId, reason: TransferReason) -> Record {
     let why = match reason {
         TransferReason::Requested | TransferReason::RequestedAny => "",
@@ -147,6 +155,7 @@ pub(super) fn transfer_begun(to: NodeId, reason: TransferReason) -> Record {
         TransferReason::NoSpace => ", because this server's disk is full",
         TransferReason::DamagedAttachment => ", because a value file of this server is damaged",
         TransferReason::SlowDisk => ", because this server's disk is much slower",
+        TransferReason::Priority => ", which has a higher priority",
     };
     event("hands-over").field("to", to).line(
         "hands over",

@@ -32,6 +32,7 @@ pub(super) fn describe(event: &Event, tick: Duration) -> Record {
         Event::LeaderCrashed { leader, term } => election::leader_crashed(*leader, *term),
         Event::CannotCampaign { blocker } => election::cannot_campaign(*blocker),
         Event::SteppedDown { term, reason } => election::stepped_down(*term, *reason),
+        Event::TransferPlanned { to, ticks } => election::transfer_planned(*to, time(ticks)),
         Event::TransferBegun { to, reason } => election::transfer_begun(*to, *reason),
         Event::TransferTimedOut { to } => election::transfer_timed_out(*to),
         Event::MembersChanged { index, configuration } => members::changed(*index, configuration),

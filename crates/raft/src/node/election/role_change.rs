@@ -86,6 +86,7 @@ impl Node {
             unresponsive: Vec::new(),
             retry_transfer_in: None,
             pause_ticks_left: 0,
+            contenders: BTreeMap::new(),
         });
         self.track_members();
         self.track_former_members();

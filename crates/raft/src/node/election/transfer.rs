@@ -163,10 +163,10 @@ impl Node {
         }
     }
 
-    /// Of the other voters, the one with the longest log. In an idle cluster that includes voters
-    /// that are down, so the latest acknowledged heartbeat decides next, and then the order of the
-    /// voters. One that let a transfer time out comes last: it may have a slow disk, damage or no
-    /// state, of which a leader knows nothing.
+    /// The healthy voter with the highest priority, or else the one with the longest log. In an
+    /// idle cluster that includes voters that are down, so the latest acknowledged heartbeat
+    /// decides next, and then the order of the voters. One that let a transfer time out comes last:
+    /// it may have a slow disk, damage or no state, of which a leader knows nothing.
     fn best_successor(&self) -> Option<Member> {
         let Role::Leader(leader) = &self.role else { return None };
         let voters = self.membership.current().voters().iter().map(|voter| voter.member);
@@ -174,7 +174,7 @@ impl Node {
         // Of several greatest, the last is taken.
         let fitness = |(voter, progress): &(Member, &Progress)| {
             let is_fit = self.counts(*voter) && !leader.unresponsive.contains(voter);
-            (is_fit, progress.matched(), progress.seq_acked())
+            (is_fit, self.proven_priority(leader, *voter), progress.matched(), progress.seq_acked())
         };
         others.rev().max_by_key(fitness).map(|(voter, _)| voter)
     }
@@ -200,7 +200,7 @@ impl Node {
         }
     }
 
-    fn begin_transfer(&mut self, target: Member, reason: Reason) {
+    pub(super) fn begin_transfer(&mut self, target: Member, reason: Reason) {
         let Role::Leader(leader) = &mut self.role else { return };
         if leader.unresponsive.contains(&target) {
             // All others were unresponsive too, or a caller wants this very one.
@@ -224,10 +224,12 @@ impl Node {
         transfer.target_ticks += 1;
         let to = transfer.to;
         let is_over = transfer.ticks_left(ticks_max) == 0;
-        if !is_over
-            && (transfer.reason == Reason::Requested || transfer.target_ticks < ticks_max / 2)
-        {
+        let has_one_target = matches!(transfer.reason, Reason::Requested | Reason::Priority);
+        if !is_over && (has_one_target || transfer.target_ticks < ticks_max / 2) {
             return;
+        }
+        if leader.contenders.remove(&to).is_some() {
+            self.priorities.on_tenure_ended(to, 0);
         }
         if !leader.unresponsive.contains(&to) {
             leader.unresponsive.push(to);
@@ -279,7 +281,7 @@ impl Node {
         let committed = match transfer.reason {
             // This leader may never be able to commit, so its proposals may end as unknown.
             Reason::DamagedAttachment if self.commit < leader.term_start => Index(0),
-            Reason::DamagedAttachment => last.index,
+            Reason::DamagedAttachment | Reason::Priority => last.index,
             // The commit may depend on the slow disk. The successor has the entries, and commits
             // them.
             Reason::SlowDisk => Index(0),

@@ -161,6 +161,13 @@ pub enum Event {
         /// Where that configuration stands in the log.
         index: Index,
     },
+    /// A voter has a higher priority than this leader, and takes over if it stays healthy.
+    TransferPlanned {
+        /// That voter.
+        to: NodeId,
+        /// The time until the transfer.
+        ticks: u32,
+    },
     /// This leader transfers leadership, and accepts no proposals meanwhile.
     TransferBegun {
         /// To whom.

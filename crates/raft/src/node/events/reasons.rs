@@ -62,6 +62,8 @@ pub enum TransferReason {
     DamagedAttachment,
     /// A write of the leader has taken an election timeout, and another voter is much faster.
     SlowDisk,
+    /// A healthy voter has a higher priority than the leader.
+    Priority,
 }
 
 /// Why a leader stopped.

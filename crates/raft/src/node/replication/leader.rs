@@ -238,6 +238,7 @@ impl Node {
             && let Some(progress) = leader.progress.get_mut(&member)
         {
             progress.on_restarted(last);
+            leader.contenders.remove(&member);
         }
         self.assert_invariants();
     }

@@ -80,6 +80,7 @@ fn of_every_kind() -> Vec<(&'static str, Message)> {
             Message::StartRequest { member: member("s2", 7) },
         "dials-request" Message::DialsRequest => Message::DialsRequest,
         "dialed" Message::Dialed { .. } => Message::Dialed { member: member("s2", 7), nonce: 300 },
+        "priority" Message::Priority { .. } => Message::Priority { priority: 200 },
     })
 }
 
