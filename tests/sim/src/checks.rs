@@ -94,6 +94,8 @@ pub(super) struct Checks {
     pub(super) old_servers_refused: u64,
     pub(super) undialed_starts: u64,
     pub(super) start_records: u64,
+    pub(super) priority_transfers: u64,
+    pub(super) power_cuts_before_a_sync: u64,
     pub(super) reported_rollbacks: u64,
     unreported_rollbacks: u64,
     pub(super) rejoins: u64,
@@ -364,7 +366,7 @@ impl Checks {
     }
 
     /// How often each case of levels, transactions and history came about.
-    pub(super) fn store_counts(&self) -> [(&'static str, u64); 42] {
+    pub(super) fn store_counts(&self) -> [(&'static str, u64); 44] {
         let (Checks { levels, past, retention, .. }, model) = (self, self.model.counts);
         [
             ("store_follows_the_model", model.commands),
@@ -378,6 +380,8 @@ impl Checks {
             ("old_server_is_not_let_in", self.old_servers_refused),
             ("start_is_heard_without_a_dial", self.undialed_starts),
             ("start_is_recorded", self.start_records),
+            ("transfer_for_a_priority", self.priority_transfers),
+            ("power_cut_loses_applied_entries", self.power_cuts_before_a_sync),
             ("rollback_is_reported", self.reported_rollbacks),
             ("rollback_is_not_reported", self.unreported_rollbacks),
             ("member_rejoins_by_itself", self.rejoins),

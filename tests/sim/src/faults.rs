@@ -126,6 +126,8 @@ impl World {
 
     /// The machine is gone, with all that was not synced. Nobody is told.
     pub(super) fn cut_power(&mut self, server: usize) {
+        let is_ahead = self.servers[server].node().is_some_and(|it| it.applied() > it.durable());
+        self.checks.power_cuts_before_a_sync += u64::from(is_ahead);
         self.servers[server].process = None;
         self.servers[server].entrance = None;
         self.note_disk_errors(server);

@@ -16,8 +16,8 @@
 //! leases and locks, `forwarders` those whose server forwards their writes, `nested` the commands
 //! and reads behind etcd's API, and `users` the users, their roles and their requests.
 //! `reservations` changes the membership as etcd's API does, and `restored` starts a cluster from a
-//! snapshot. `slow_links` has a cluster of its own, on links with a bandwidth, and so has
-//! `majority_rollback`, which loses acknowledged writes.
+//! snapshot. `slow_links` has a cluster of its own, on links with a bandwidth, and so have
+//! `slow_disks`, and `majority_rollback`, which loses acknowledged writes.
 //!
 //! What happens in a run is data: `schedule` has its faults, requests and mishaps, `script` writes
 //! them down and reads them again, and `minimise` leaves out of a script what a failure does not
@@ -83,6 +83,7 @@ mod run;
 mod schedule;
 pub mod script;
 mod server;
+mod slow_disks;
 mod slow_links;
 mod stored_values;
 mod tenant;

@@ -49,6 +49,17 @@ impl ChangeKind {
 }
 
 impl World {
+    /// Priorities end with the faults, because the last checks expect a leader to stay.
+    fn set_priorities(&mut self) {
+        let is_wanted = self.plan.has_priorities && !self.has_no_faults;
+        for server in &mut self.servers {
+            let Some(process) = &mut server.process else { continue };
+            let applies = is_wanted && process.level() >= kvstore::store::FeatureLevel::FENCES;
+            let priority = if applies { server.number as u8 % 3 } else { 0 };
+            process.driver.replica_mut().set_priority(priority);
+        }
+    }
+
     /// Brings back what cannot come back by itself, and has what was lost replaced.
     pub(super) fn look_after(&mut self) -> Result<(), Broken> {
         self.plan_in(LOOK_EVERY, Happening::Look);
@@ -57,6 +68,7 @@ impl World {
         self.set_replacements()?;
         self.verify_silent_callers();
         self.record_starts();
+        self.set_priorities();
         self.rejoin()?;
         if self.has_no_faults {
             return Ok(());

@@ -33,6 +33,8 @@ pub(super) struct Plan {
     pub(super) closed_dials: u64,
     /// How often the operator replaces a disk with an older copy.
     pub(super) rollback_permille: u64,
+    /// Whether servers have different priorities until the faults stop.
+    pub(super) has_priorities: bool,
     pub(super) clients: usize,
     /// So many of them share a session, and have requests of it under way at once.
     pub(super) clients_per_session: usize,
@@ -378,6 +380,7 @@ impl Plan {
             is_restored: false,
             closed_dials: 0,
             rollback_permille: 0,
+            has_priorities: false,
             clients: rng.pick(&[1, 3, 6, CLIENTS_MAX]),
             clients_per_session: 1,
             reads_anywhere_permille: rng.pick(&[0, 300, 900]),
@@ -417,6 +420,7 @@ impl Plan {
             rng.pick(&[None, None, None, Some(10 * SECOND)]);
         super::one_way::plan_closed_dials(&mut plan, rng);
         super::rollbacks::plan_rollbacks(&mut plan, rng);
+        plan.has_priorities = rng.permille(400);
         plan.turn_off(allowed);
         plan
     }

@@ -63,12 +63,14 @@ pub(super) fn fields(plan: &mut Plan) -> Vec<(&'static str, Field<'_>)> {
     let Plan { servers, founders, is_restored, clients, clients_per_session, .. } = plan;
     let Plan { reads_anywhere_permille, keys, length, looks_closely, network, disk, .. } = plan;
     let Plan { faults, limits, store, reclaim, values, closed_dials, rollback_permille, .. } = plan;
+    let has_priorities = &mut plan.has_priorities;
     let mut fields = vec![
         ("servers", Count(servers)),
         ("founders", Count(founders)),
         ("restored", Flag(is_restored)),
         ("closed_dials", Number(closed_dials)),
         ("rollback_permille", Number(rollback_permille)),
+        ("priorities", Flag(has_priorities)),
         ("clients", Count(clients)),
         ("clients_per_session", Count(clients_per_session)),
         ("reads_anywhere_permille", Number(reads_anywhere_permille)),

@@ -504,6 +504,9 @@ impl World {
                     // Each change begins with one joint configuration, at its leader.
                     begun_changes += u64::from(configuration.is_joint() && process.leads());
                 }
+                node::Event::TransferBegun { reason: node::TransferReason::Priority, .. } => {
+                    checks.priority_transfers += 1;
+                }
                 node::Event::TransferBegun { .. } => begun_changes += 1,
                 node::Event::SnapshotInstalled { .. } => has_installed = true,
                 _ => {}

@@ -37,7 +37,7 @@ use std::fmt;
 use model::Mismatch;
 
 /// The names of all invariants.
-pub const INVARIANTS: [&str; 111] = [
+pub const INVARIANTS: [&str; 116] = [
     "a checkpoint keeps the TTL",
     "a command has the model's verdict",
     "a contender gets its lock",
@@ -133,6 +133,11 @@ pub const INVARIANTS: [&str; 111] = [
     "progress is not ahead of an event",
     "replication uses the link",
     "requests keep their stages",
+    crate::slow_disks::GIVES_WAY,
+    crate::slow_disks::NO_DELAY,
+    crate::slow_disks::NO_FLAPPING,
+    crate::slow_disks::PREFERRED_LEADS,
+    crate::slow_disks::SLOW_CLUSTER_SERVES,
     "service",
     "state machine safety",
     "the last configuration counts",

@@ -14,19 +14,19 @@ use crate::network::Purpose;
 const SNAPSHOT_QUEUE_BYTES: u64 = (5 << 20) / SCALE;
 
 /// The sender, the receiver and the purpose of a connection.
-pub(super) type Connection = (Member, Member, Purpose);
+pub(crate) type Connection = (Member, Member, Purpose);
 
 /// A message, or the news that a part of one has arrived.
-pub(super) struct Frame {
-    pub(super) connection: Connection,
-    pub(super) input: Input,
-    pub(super) queued_at: u64,
+pub(crate) struct Frame {
+    pub(crate) connection: Connection,
+    pub(crate) input: Input,
+    pub(crate) queued_at: u64,
 }
 
 #[derive(Default)]
-pub(super) struct Links {
+pub(crate) struct Links {
     /// The time, in ticks.
-    pub(super) now: u64,
+    pub(crate) now: u64,
     bytes_per_tick: u64,
     delay_ticks: u64,
     /// The frames that wait for an uplink, each with its unsent bytes.
@@ -36,12 +36,12 @@ pub(super) struct Links {
 }
 
 impl Links {
-    pub(super) fn new(bytes_per_tick: u64, delay_ticks: u64) -> Links {
+    pub(crate) fn new(bytes_per_tick: u64, delay_ticks: u64) -> Links {
         Links { bytes_per_tick, delay_ticks, ..Links::default() }
     }
 
     /// Lets a tick pass, and returns what arrives in it.
-    pub(super) fn tick(&mut self) -> Vec<Frame> {
+    pub(crate) fn tick(&mut self) -> Vec<Frame> {
         self.now += 1;
         let mut senders = Vec::from_iter(self.queues.keys().map(|(from, ..)| *from));
         senders.dedup();
@@ -74,7 +74,7 @@ impl Links {
     }
 
     /// Loses everything that is in flight to or from a server.
-    pub(super) fn reset(&mut self, server: Member) {
+    pub(crate) fn reset(&mut self, server: Member) {
         let is_kept = |(from, to, _): &Connection| *from != server && *to != server;
         self.queues.retain(|connection, _| is_kept(connection));
         self.travelling.retain(|(_, frame)| is_kept(&frame.connection));

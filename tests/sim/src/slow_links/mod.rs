@@ -6,7 +6,7 @@
 //! byte by byte, and `cluster` runs replicas with their default timing and without a service.
 
 mod cluster;
-mod links;
+pub(crate) mod links;
 
 use kvstore::store::command::Command;
 use kvstore::store::{Action, Condition, FeatureLevel, Operation};
