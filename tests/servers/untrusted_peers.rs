@@ -150,9 +150,9 @@ fn a_word_of_another_cluster_stops_no_server_and_is_told_once() {
     let cluster = Cluster::started(KVCTL, 3);
     let said = welcome(&cluster, "s1");
     for to in ["s1", "s2", "s3"] {
-        for _ in 0..3 {
+        for number in 0..100 {
             let hello = PeerHello {
-                node: "x".to_owned(),
+                node: format!("invented-{number}"),
                 cluster_id: Some([7; 16]),
                 to_incarnation: Some(1),
                 ..forged(&said, to, 1)
@@ -163,14 +163,15 @@ fn a_word_of_another_cluster_stops_no_server_and_is_told_once() {
     }
     cluster.kvctl(&["set", "a", "1", "--timeout", "20s"]).expect_code(0);
     for id in ["s1", "s2", "s3"] {
-        let said = "x belongs to another cluster that is also named";
+        let said = "runs on an unlisted server";
         let events = cluster.server(id).events();
         events.wait_for(said, LIMIT, |event| event.to_string().contains(said));
         let told = events.lines();
         assert_eq!(told.iter().filter(|line| line.contains(said)).count(), 1, "{told:?}");
+        assert!(!told.iter().any(|line| line.contains("invented")), "{told:?}");
     }
     let run = cluster.kvctl(&["status"]).expect_code(0);
-    assert!(run.stderr.contains("lists s1 with a different data directory"), "{}", run.stderr);
+    assert!(!run.stderr.contains("invented"), "{}", run.stderr);
 }
 
 #[test]

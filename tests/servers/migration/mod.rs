@@ -16,3 +16,4 @@ mod peer_network;
 mod peer_port;
 mod peer_urls;
 mod snapshot;
+mod standby;

@@ -16,7 +16,7 @@ use crate::http_cluster::PROGRAM as KVCTL;
 use writer::while_writing;
 
 /// Sections whose steps cannot be run as they are written, and the suites that cover them.
-const COVERED_ELSEWHERE: [(&str, &str); 13] = [
+const COVERED_ELSEWHERE: [(&str, &str); 14] = [
     ("Back up continuously", "tests/servers/backup/archive.rs"),
     ("Back up a stopped server", "tests/system/takeover/way_back.rs"),
     ("Extract a moment", "tests/servers/backup/archive.rs"),
@@ -25,6 +25,7 @@ const COVERED_ELSEWHERE: [(&str, &str); 13] = [
     ("Restore a Kubernetes namespace", "tests/interop/suites/kubernetes-backup"),
     ("Undo a mistake", "tests/servers/backup/revert.rs"),
     ("Change a member's address", "tests/servers/moved.rs"),
+    ("Standby with etcd's flags", "tests/servers/migration/standby.rs"),
     ("Data mismatch", "tests/servers/mismatch.rs"),
     ("Hold the feature level", "tests/harness/compat/rollback.rs"),
     ("Downgrade", "tests/servers/backup/export_import.rs"),
@@ -192,6 +193,32 @@ fn a_quorum_returns_after_a_crash_and_is_recovered_after_a_loss() {
     site.follow("Recovery from quorum loss");
     expect_members(&site, &ORIGINAL);
     assert_eq!(site.ok("kvctl get last"), "1\n");
+}
+
+#[test]
+fn a_standby_takes_over_and_both_sites_report_each_other_until_the_return() {
+    let site = Site::deployed(KVCTL);
+    let status = |host: u8| format!("kvctl -e 10.0.0.{host}:10000 status 2>&1 | grep");
+    site.follow("Set up a standby");
+    site.wait_for_code("kvctl -e 10.0.0.4:10000 get --stale app/port", 0);
+    (1..=3).for_each(|host| crash(&site, host));
+    site.follow("Fail over to the standby");
+    site.ok("kvctl -e 10.0.0.4:10000 set new 1");
+
+    // The old site starts although it was shut out.
+    site.ok("for n in 1 2 3; do ssh 10.0.0.$n systemctl start kvctl; done");
+    site.ok("kvctl -e 10.0.0.1:10000 set old 1");
+    site.wait_for_code(&format!("{} 'another cluster.* runs on s4'", status(1)), 0);
+    site.wait_for_code(&format!("{} 'another cluster.* runs on s1, s2, s3'", status(4)), 0);
+    for host in 1..=4 {
+        site.wait_for_code(&format!("ssh 10.0.0.{host} grep other-cluster journal"), 0);
+    }
+
+    site.follow("Return to the first site");
+    expect_members(&site, &[("s1", 1), ("s2", 2), ("s3", 3), ("s4", 4)]);
+    site.ok("kvctl member list | grep 's4.*learner'");
+    assert_eq!(site.ok("kvctl get --prefix '' --keys-only"), "app/port\nnew\n");
+    site.wait_for_code(&format!("{} 'another cluster'", status(1)), 1);
 }
 
 /// `tests/system/full_disk.rs` follows "Full disk" on file systems that are full, which needs root.

@@ -14,6 +14,10 @@ use crate::wire::handshake::{
 };
 use crate::wire::peer::Recipient;
 
+/// How a refusal begins if the clusters have different names. Two clusters with the same name have
+/// the same [`RefusedReason`], and every release sends this text, so it must not change.
+pub(crate) const OTHER_NAME: &str = "this server belongs to cluster";
+
 /// The other side of a connection, as its handshake named it.
 #[derive(Debug)]
 pub struct PeerSession {
@@ -83,7 +87,7 @@ pub enum HandshakeError {
         meant: String,
     },
     /// The clusters have different names.
-    #[error("this server belongs to cluster {ours:?}, not {theirs:?}")]
+    #[error("{OTHER_NAME} {ours:?}, not {theirs:?}")]
     OtherName {
         /// The name of this server's cluster.
         ours: String,

@@ -33,6 +33,7 @@ use raft::storage::{BootId, DirEpoch};
 use crate::wire::handshake::Epoch;
 
 pub use decide::Decision;
+pub(crate) use handshake::OTHER_NAME;
 pub use handshake::{HandshakeError, PeerSession, read_hello, rollback_evidence};
 pub use known_peers::{KnownPeers, SILENCE_MAX, VERIFY_TIMEOUT};
 pub use local::LocalServer;

@@ -351,6 +351,7 @@ fn spawn_tasks(
     spawn_local(peer::ack_timeout::run(Rc::clone(server)));
     spawn_local(peer::join::request_to_join(Rc::clone(server)));
     spawn_local(peer::claims::run(Rc::clone(server)));
+    spawn_local(peer::former_members::run(Rc::clone(server)));
     spawn_local(peer::relocate::run(Rc::clone(server)));
     spawn_local(end_discovery_after(discovery_time, Rc::clone(server)));
     spawn_local(tls::reload::run(Rc::clone(server), reload));

@@ -91,6 +91,10 @@ impl Authorizer {
         }
     }
 
+    pub(super) fn configured_servers(&self) -> &[ServerAddr] {
+        &self.configured
+    }
+
     /// Records the member list of a peer that is authorized.
     pub(super) fn record_reported_members(
         &mut self,
@@ -226,6 +230,13 @@ impl Authorizer {
             Role::Client(_) => return self.authorize_server(local, peer),
             Role::Peer(hello) | Role::Snapshots(hello) => hello,
         };
+        // `check_hello` refuses every server of another cluster, and both sides then report that
+        // cluster. Its servers need not be known here, unless the hello could stop this server.
+        let is_foreign = hello.cluster_id.zip(local.cluster_id()).is_some_and(|(a, b)| a != b);
+        if is_foreign && (hello.to_incarnation.is_none() || !bootstrap.has_created_cluster_alone())
+        {
+            return self.check_usage(&peer.certificate);
+        }
         let may_apply = hello.cluster_id.is_none() && matches!(role, Role::Peer(_));
         let id = NodeId::new(&hello.node).map_err(|error| error.to_string())?;
         let refusal = match self.permission_of(local, peer, id) {

@@ -16,7 +16,7 @@ use super::other_program::OtherProgram;
 use super::relocation::Listing;
 use super::{PeerCredential, ack_timeout};
 use crate::config::{TlsMode, Url, host_of, socket_path};
-use crate::peer_identity::PeerSession;
+use crate::peer_identity::{OTHER_NAME, PeerSession};
 use crate::server::events::etcd;
 use crate::server::net::source_address::{connect_within, source_address};
 use crate::server::net::stream_listener::UNIX_REMOTE;
@@ -49,6 +49,8 @@ pub(super) enum Purpose {
     Snapshots,
     /// The bytes of one client.
     Relay,
+    /// Only the handshake, which tells both sides whether they belong to different clusters.
+    Probe,
 }
 
 /// Whether a connection uses TLS.
@@ -208,6 +210,17 @@ async fn connect_unlisted(
 }
 
 impl Server {
+    /// The server `id` has refused a dial because it belongs to another cluster.
+    fn on_cluster_refusal(&mut self, id: NodeId, refused: &Refused, purpose: Purpose) {
+        // Startup scripts take this event to mean that the data of this server is obsolete.
+        if purpose != Purpose::Probe {
+            self.events.log(etcd::cluster_mismatch(id));
+        }
+        if !refused.text.starts_with(OTHER_NAME) {
+            self.note_other_cluster(id);
+        }
+    }
+
     /// A server that admits only verified peers sends its data in plaintext only with
     /// `dial_http_urls`, and only to a URL that an administrator has given as http.
     fn scheme_for(&self, address: &str, url: &Url) -> Scheme {
@@ -344,6 +357,7 @@ async fn shake_hands(
         Purpose::Raft => (Role::Peer(hello), DUPLEX_HELLO),
         Purpose::Snapshots => (Role::Snapshots(hello), 0),
         Purpose::Relay => (Role::Peer(hello), RELAY_HELLO),
+        Purpose::Probe => (Role::Peer(hello), 0),
     };
     let hello = Hello { versions: VersionRange::OURS, role };
     socket
@@ -373,7 +387,7 @@ async fn shake_hands(
         }
         Answer::Refused(refused) => {
             if let (RefusedReason::Cluster, Some(id)) = (&refused.reason, id) {
-                server.borrow().events.log(etcd::cluster_mismatch(id));
+                server.borrow_mut().on_cluster_refusal(id, &refused, purpose);
             }
             Err(ConnectError::Refused(refused.with_advice()))
         }

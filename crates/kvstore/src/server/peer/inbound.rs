@@ -373,21 +373,18 @@ impl Server {
         Err(Refused::new(error.reason(), text))
     }
 
-    /// A server of another cluster of this name knows this server by another incarnation. If this
-    /// process has just created its cluster, and is its only member, it had lost its directory, and
-    /// stops. Otherwise it only warns: the claim is not verified, and may come from a cluster that
-    /// was given up.
+    /// A server of another cluster of this name has connected. If it lists this server with another
+    /// incarnation, and this process has just created its cluster alone, this server had lost its
+    /// directory, and stops. Otherwise it only warns: the claim is not verified, and may come from
+    /// a cluster that was given up.
     pub(super) fn on_other_cluster(&mut self, from: NodeId, peer: &PeerHello) {
         let Phase::Running(running) = &self.local.phase else { return };
-        let knows_another = peer.to_incarnation.is_some_and(|it| it != self.local.me.incarnation.0);
-        if !knows_another
-            || self.local.was_recovered
-            || peer.cluster != running.initial_cluster().name
-        {
+        if peer.cluster != running.initial_cluster().name {
             return;
         }
-        if !self.bootstrap.has_created_cluster_alone() {
-            self.warnings.note_other_cluster(&self.local, from);
+        let knows_another = peer.to_incarnation.is_some_and(|it| it != self.local.me.incarnation.0);
+        if !(knows_another && self.bootstrap.has_created_cluster_alone()) {
+            self.note_other_cluster(from);
         } else {
             self.failures.report(ServeError::FoundedAgain {
                 id: self.local.me.id,

@@ -14,6 +14,7 @@
 //! - `crash_check.rs` finds out whether a leader that hung up has crashed.
 //! - `reachability.rs` finds out whether the machine of a silent leader is gone.
 //! - `other_program.rs` tells other programs apart that listen where a server should.
+//! - `former_members.rs` looks for the cluster from which this one was recovered.
 //! - `rollback.rs` is what happens when others report that this server's directory is an older
 //!   copy.
 //! - `relocate.rs` lets a server come back whose address has changed.
@@ -32,6 +33,7 @@ mod connections;
 mod crash_check;
 mod credential;
 pub(super) mod dial;
+pub(super) mod former_members;
 pub(super) mod inbound;
 pub(super) mod join;
 mod join_requests;
@@ -96,6 +98,8 @@ pub(super) struct Peers {
     pub(super) known: KnownPeers,
     /// Servers that ask to be added to the cluster.
     join_requests: JoinRequests,
+    /// The other members of the cluster from which this server was recovered.
+    former_members: Vec<ServerAddr>,
     /// When each server was last heard from.
     last_contact: BTreeMap<NodeId, Instant>,
     /// Connections for snapshots that others have made.
@@ -195,6 +199,11 @@ impl Peers {
     /// Whether this server has made a connection to exactly this member.
     pub(super) fn is_connected_to(&self, member: Member) -> bool {
         self.connections.iter().any(|it| it.leads_to(member) && !it.is_one_way())
+    }
+
+    /// Whether the cluster from which this server was recovered had a server with this ID.
+    pub(super) fn is_former_member(&self, id: NodeId) -> bool {
+        self.former_members.iter().any(|server| server.id == id)
     }
 
     /// The servers that ask to be added, in the order of their ids.

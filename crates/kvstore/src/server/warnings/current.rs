@@ -29,6 +29,7 @@ impl Server {
     /// Everything that holds at this moment.
     pub(crate) fn current_warnings(&self) -> Vec<String> {
         let (local, mut texts) = (&self.local, self.warnings.findings.clone());
+        texts.extend(self.other_cluster_warning());
         texts.extend(self.own_problems());
         texts.extend(local.comparison().and_then(|comparison| comparison.warning()));
         texts.extend(self.connection_problem());
@@ -37,7 +38,6 @@ impl Server {
         texts.extend(self.recorder.audit_problem());
         texts.extend(security_warnings(local, self.tls.as_deref()));
         texts.extend(oversized_revision(local, self.maintenance.history_config()));
-        texts.extend(self.warnings.other_cluster());
         texts.extend(self.peers.dial_warnings());
         let about_peers = self.warnings.about_peers.iter();
         let current =

@@ -7,13 +7,14 @@ pub(super) mod current;
 pub(super) mod disk_space;
 pub(super) mod insecure;
 pub(super) mod new_cluster;
+pub(super) mod other_cluster;
 mod quota;
 pub(super) mod security;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use raft::node::{Member, NodeId};
+use raft::node::Member;
 use raft::storage::{DataDir, SnapshotFindings};
 use tokio::time::Instant;
 
@@ -37,8 +38,7 @@ pub(super) struct Warnings {
     findings: Vec<String>,
     /// What is wrong with other servers of the cluster.
     about_peers: BTreeMap<(Member, PeerWarning), Observation>,
-    /// What was heard of another cluster of the same name, and when last.
-    other_cluster: Option<Observation>,
+    other_cluster: other_cluster::Sightings,
     /// An event has said that the disk is nearly full.
     has_reported_disk: bool,
     quota: quota::QuotaEvents,
@@ -108,7 +108,7 @@ impl Warnings {
             events,
             findings: Vec::new(),
             about_peers: BTreeMap::new(),
-            other_cluster: None,
+            other_cluster: other_cluster::Sightings::default(),
             has_reported_disk: false,
             quota: quota::QuotaEvents::default(),
         }
@@ -171,20 +171,6 @@ impl Warnings {
         }
     }
 
-    /// A server of another cluster of the same name knows this one by another disk.
-    pub(super) fn note_other_cluster(&mut self, local: &LocalMember, server: NodeId) {
-        let text = format!(
-            "{server} belongs to another cluster that is also named {:?} and lists {} with a \
-             different data directory. One of the two clusters is obsolete, or was bootstrapped \
-             after the other was lost. Check its data, then stop it",
-            local.cluster, local.me.id
-        );
-        if self.other_cluster().is_none() {
-            self.events.warn("other-cluster", text.clone());
-        }
-        self.other_cluster = Some(Observation::new(text));
-    }
-
     /// What another server was warned of is over.
     pub(super) fn clear_peer_warning(&mut self, about: Member, warning: PeerWarning) {
         self.about_peers.remove(&(about, warning));
@@ -211,10 +197,5 @@ impl Warnings {
                     && !self.about_peers.keys().any(|key| is_other_incarnation(&key))
             }
         }
-    }
-
-    /// What is said of another cluster, for as long as that is heard.
-    fn other_cluster(&self) -> Option<String> {
-        self.other_cluster.as_ref().filter(|it| it.is_recent()).map(|it| it.text.clone())
     }
 }

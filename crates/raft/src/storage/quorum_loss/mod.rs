@@ -12,6 +12,7 @@
 //!                      from the moment at which the N-th recovery may count
 //! founding, log/, snapshots/    as they were: never written to
 //! recovered-N/         founding, log/, snapshots/ of the new cluster
+//! recovered-N/former-members    the other members of the old cluster
 //! recovered-N/scratch/ a copy of the log while it is worked on, empty afterwards
 //! ```
 //!
@@ -29,6 +30,7 @@
 //! reads the state, for a backup.
 
 mod error;
+mod former_members;
 mod restore;
 mod stopped;
 mod surviving_state;
@@ -365,6 +367,8 @@ impl OldServer {
         let alone =
             initial_cluster.configuration.with_claimed_ids(Vec::from_iter(claimed), Vec::new());
         let alone = alone.map_err(QuorumLossError::from)?;
+        former_members::write(target.active_dir.as_ref(), &members, self.id)
+            .map_err(QuorumLossError::from)?;
         let stage = target.write(&initial_cluster, alone, state, source.lock, source.options)?;
 
         let identity = first_identity(server, stage, self.recovery);

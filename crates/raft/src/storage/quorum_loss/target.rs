@@ -78,7 +78,7 @@ pub(super) fn first_identity(member: Member, stage: Stage, recovery: u32) -> Ide
 /// The directory of a new cluster.
 #[derive(Debug)]
 pub(super) struct RecoveryTarget {
-    active_dir: Arc<dyn Disk>,
+    pub(super) active_dir: Arc<dyn Disk>,
     log: Arc<dyn Disk>,
     snapshots: Arc<dyn Disk>,
     scratch: Option<Arc<dyn Disk>>,
