@@ -6,6 +6,9 @@ kind: Kustomization
 namespace: kvctl
 resources:
   - kvctl.yaml
+  - servers/a
+  - servers/b
+  - servers/c
 images:
   # Add `newName` with the name of the image in your registry.
   - name: kvctl
@@ -14,16 +17,13 @@ configMapGenerator:
   - name: kvctl
     files: [cluster.toml]
 secretGenerator:
-  # ca.key and root.key give full access, and must stay out of the Secret.
-  - name: kvctl-tls
-    files:
-      - certs/ca.crt
-      - certs/kvctl-0.crt
-      - certs/kvctl-0.key
-      - certs/kvctl-1.crt
-      - certs/kvctl-1.key
-      - certs/kvctl-2.crt
-      - certs/kvctl-2.key
+  # ca.key and root.key give full access, and must stay out of the Secrets.
+  - name: kvctl-a-tls
+    files: [certs/ca.crt, certs/kvctl-a-0.crt, certs/kvctl-a-0.key]
+  - name: kvctl-b-tls
+    files: [certs/ca.crt, certs/kvctl-b-0.crt, certs/kvctl-b-0.key]
+  - name: kvctl-c-tls
+    files: [certs/ca.crt, certs/kvctl-c-0.crt, certs/kvctl-c-0.key]
 generatorOptions:
   # With constant names, renewed certificates reach the running servers, which reload them.
   disableNameSuffixHash: true

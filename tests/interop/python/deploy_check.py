@@ -2,6 +2,7 @@
 
 import json
 import os
+import re
 import shutil
 import signal
 import subprocess
@@ -11,9 +12,10 @@ import urllib.request
 from pathlib import Path
 
 from deploy_container import EXAMPLES, REPOSITORY, Container, Image, eventually, run
-from deploy_kubelet import PODS, ControlPlane, Kubelet
+from deploy_kubelet import PODS, ZONE, ControlPlane, Kubelet
 
 KUBECTL = ("kubectl", "--namespace=kvctl")
+PASSWORD = "correct-horse"
 
 
 def start_compose(image, project):
@@ -70,7 +72,7 @@ def apply_manifests(directory):
 
 
 class Cluster:
-    """The example's StatefulSet, and the steps of docs/operating/DEPLOYMENT.md."""
+    """The example's StatefulSets, and the steps of docs/operating/DEPLOYMENT.md."""
 
     def __init__(self, image):
         self.directory = image.work / "kubernetes"
@@ -88,15 +90,45 @@ class Cluster:
         command = ["kvctl", "-e", "kvctl.kvctl.svc:10000", *options.split(), *arguments]
         return run(*command, cwd=self.directory)
 
+    def as_root(self, pod, *arguments):
+        """Runs a command in a Pod, logged in as root."""
+        login = ["env", f"KVCTL_PASSWORD={PASSWORD}", "kvctl", "--user", "root"]
+        return self.kubelet.containers[pod].exec(*login, "--timeout", "60s", *arguments)
+
     def uids(self):
         return {pod["metadata"]["uid"] for pod in self.api.get(PODS)["items"]}
 
     def bootstraps(self):
-        condition = "--for=jsonpath={.status.readyReplicas}=3"
-        run(*KUBECTL, "wait", condition, "--timeout=5m", "statefulset/kvctl")
+        condition = "--for=jsonpath={.status.readyReplicas}=1"
+        run(*KUBECTL, "wait", condition, "--timeout=5m", "statefulset", "--all")
         assert all(self.kubelet.probe(it, "livenessProbe") for it in self.api.get(PODS)["items"])
-        self.kubelet.containers["kvctl-0"].exec("kvctl", "health", "--wait")
+        self.kubelet.containers["kvctl-a-0"].exec("kvctl", "health", "--wait")
         eventually("the Service", lambda: self.kvctl("set", "ana", "4"))
+
+    def spreads_the_pods_over_zones(self):
+        nodes = [f"/api/v1/nodes/{it['spec']['nodeName']}" for it in self.api.get(PODS)["items"]]
+        zones = sorted(self.api.get(node)["metadata"]["labels"][ZONE] for node in nodes)
+        assert zones == ["a", "b", "c"], zones
+
+    def gives_each_pod_only_its_own_key(self):
+        for pod in self.api.get(PODS)["items"]:
+            name = pod["metadata"]["name"]
+            keys = self.kubelet.containers[name].exec("grep", "-rl", "PRIVATE KEY", "/etc/kvctl")
+            assert keys == f"/etc/kvctl/{name}.key", keys
+            # The node can read every Secret that the Pod refers to, even if it is not mounted.
+            assert set(re.findall(r"kvctl-\w+-tls", json.dumps(pod))) == {f"{name[:-2]}-tls"}
+
+    def shows_the_status_with_auth(self):
+        """Runs the commands of the manual, with the password in place of its prompts."""
+        pod, manual = self.kubelet.containers["kvctl-a-0"], REPOSITORY / "docs/operating"
+        commands = re.findall(r"^k (.+)", (manual / "DEPLOYMENT.md").read_text(), re.MULTILINE)
+        for command in commands:
+            login = [f"KVCTL_PASSWORD={PASSWORD}"] if "--user" in command else []
+            output = pod.exec("env", *login, "kvctl", *command.split(), stdin=PASSWORD)
+        assert commands[-1].endswith("status"), commands
+        assert all(name in output for name in self.kubelet.containers), output
+        assert "unreachable" not in output, output
+        assert pod.exec("sh", "-c", "kvctl get ana || echo $?") == "15"
 
     def restarts_one_pod_at_a_time(self):
         self.wait_until_ready(3)
@@ -109,29 +141,34 @@ class Cluster:
 
     def keeps_the_quorum_while_a_pod_is_down(self):
         before = self.uids()
-        self.kubelet.containers["kvctl-0"].signal(signal.SIGSTOP)
+        self.kubelet.containers["kvctl-a-0"].signal(signal.SIGSTOP)
         self.wait_until_ready(2)
-        run(*KUBECTL, "set", "env", "statefulset/kvctl", "KVCTL_IO_THREADS=0")
-        eviction = {"apiVersion": "policy/v1", "kind": "Eviction", "metadata": {"name": "kvctl-2"}}
+        run(*KUBECTL, "set", "env", "statefulset", "--all", "KVCTL_IO_THREADS=0")
+        eviction = {
+            "apiVersion": "policy/v1",
+            "kind": "Eviction",
+            "metadata": {"name": "kvctl-c-0"},
+        }
         try:
-            self.api.call("POST", f"{PODS}/kvctl-2/eviction", eviction)
+            self.api.call("POST", f"{PODS}/kvctl-c-0/eviction", eviction)
             raise AssertionError("a second Pod was evicted")
         except urllib.error.HTTPError as error:
             assert error.code == 429, error
         eventually("the Service", lambda: self.kvctl("set", "during", "outage"))
-        self.kubelet.containers["kvctl-0"].signal(signal.SIGCONT)
+        self.kubelet.containers["kvctl-a-0"].signal(signal.SIGCONT)
         self.wait_until_ready(3)
         assert self.uids() == before
 
     def replaces_a_lost_volume(self):
-        old = self.kubelet.containers["kvctl-1"]
-        run(*KUBECTL, "delete", "pvc/data-kvctl-1", "pod/kvctl-1", "--timeout=3m")
-        eventually("a new Pod", lambda: self.kubelet.containers.get("kvctl-1", old) != old)
-        eventually("the replacement", lambda: self.kvctl("member", "replace", "kvctl-1"))
+        old = self.kubelet.containers["kvctl-b-0"]
+        run(*KUBECTL, "delete", "pvc/data-kvctl-b-0", "pod/kvctl-b-0", "--timeout=3m")
+        eventually("a new Pod", lambda: self.kubelet.containers.get("kvctl-b-0", old) != old)
+        replace = ("member", "replace", "kvctl-b-0")
+        eventually("the replacement", lambda: self.as_root("kvctl-a-0", *replace))
         self.wait_until_ready(3)
-        assert self.kubelet.containers["kvctl-1"].exec("kvctl", "get", "ana") == "4"
+        assert self.as_root("kvctl-b-0", "get", "ana") == "4"
         # This command needs a temporary file.
-        self.kubelet.containers["kvctl-1"].exec("kvctl", "revert", "ana", "--rev", "1", "--dry-run")
+        self.as_root("kvctl-b-0", "revert", "ana", "--rev", "1", "--dry-run")
 
 
 def main():
@@ -146,9 +183,13 @@ def main():
     cluster = Cluster(image)
     for check in (
         cluster.bootstraps,
+        cluster.spreads_the_pods_over_zones,
+        cluster.gives_each_pod_only_its_own_key,
+        cluster.shows_the_status_with_auth,
         cluster.restarts_one_pod_at_a_time,
         cluster.keeps_the_quorum_while_a_pod_is_down,
         cluster.replaces_a_lost_volume,
+        cluster.spreads_the_pods_over_zones,
     ):
         print("--", check.__name__, flush=True)
         check()

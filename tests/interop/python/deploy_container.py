@@ -125,8 +125,8 @@ class Container:
         run("mount", "-o", "remount,bind,ro", root)
         return root
 
-    def exec(self, *command):
-        return run(*self.prefix, *command, env=self.environment)
+    def exec(self, *command, stdin=None):
+        return run(*self.prefix, *command, env=self.environment, input=stdin)
 
     def signal(self, number):
         os.kill(int(run("pgrep", "--parent", str(self.process.pid))), number)

@@ -18,10 +18,13 @@ from deploy_container import Container, eventually, run
 SERVER = "https://127.0.0.1:6443"
 PODS = "/api/v1/namespaces/kvctl/pods"
 CONTROLLERS = "statefulset,disruption,endpointslice,serviceaccount,pvc-protection"
+ZONE = "topology.kubernetes.io/zone"
+# The zone and the CPUs of each node. The scheduler prefers large nodes, which are all in one zone.
+NODES = [("a", 64), ("a", 64), ("a", 64), ("b", 1), ("c", 1)]
 
 
 class ControlPlane:
-    """kube-apiserver and kube-controller-manager. kubectl finds them through KUBECONFIG."""
+    """The API server, controllers and scheduler. kubectl finds them through KUBECONFIG."""
 
     def __init__(self, work):
         self.work, self.token = work, secrets.token_hex()
@@ -48,13 +51,35 @@ class ControlPlane:
             " --tls-cert-file=cert.pem --tls-private-key-file=key.pem --authorization-mode=RBAC"
             f" --service-account-issuer={SERVER} --service-account-key-file=key.pem"
             " --service-account-signing-key-file=key.pem"
+            " --disable-admission-plugins=TaintNodesByCondition"
         )
         eventually("kube-apiserver", lambda: run("kubectl", "get", "--raw", "/readyz"))
         self.spawn(
             "kube-controller-manager --kubeconfig=kubeconfig --secure-port=0 --leader-elect=false"
             f" --controllers={CONTROLLERS}"
         )
-        self.call("POST", "/api/v1/nodes", {"metadata": {"name": "node"}})
+        self.start_scheduler()
+
+    def start_scheduler(self):
+        for number, (zone, cpus) in enumerate(NODES):
+            name = f"node-{number}"
+            metadata = {"name": name, "labels": {"kubernetes.io/hostname": name, ZONE: zone}}
+            status = {"capacity": {"cpu": str(cpus), "memory": f"{4 * cpus}Gi", "pods": "10"}}
+            self.call("POST", "/api/v1/nodes", {"metadata": metadata, "status": status})
+        # No driver binds volumes here, and only the rules of the manifests may spread the Pods.
+        plugins = {
+            "multiPoint": {"disabled": [{"name": "VolumeBinding"}, {"name": "VolumeZone"}]},
+            "score": {"disabled": [{"name": "PodTopologySpread"}]},
+        }
+        config = {
+            "apiVersion": "kubescheduler.config.k8s.io/v1",
+            "kind": "KubeSchedulerConfiguration",
+            "clientConnection": {"kubeconfig": "kubeconfig"},
+            "leaderElection": {"leaderElect": False},
+            "profiles": [{"schedulerName": "default-scheduler", "plugins": plugins}],
+        }
+        (self.work / "scheduler.json").write_text(json.dumps(config))
+        self.spawn("kube-scheduler --config=scheduler.json --secure-port=0")
 
     def spawn(self, command):
         with open(self.work / f"{command.split()[0]}.log", "w") as log:
@@ -98,9 +123,8 @@ class Kubelet:
     def sync(self, pod):
         name = pod["metadata"]["name"]
         if "nodeName" not in pod["spec"]:
-            binding = {"metadata": {"name": name}, "target": {"name": "node"}}
-            self.api.call("POST", f"{PODS}/{name}/binding", binding)
-        elif "deletionTimestamp" in pod["metadata"]:
+            return
+        if "deletionTimestamp" in pod["metadata"]:
             self.ready[name] = False
             if name in self.containers:
                 self.containers.pop(name).stop()
