@@ -140,7 +140,9 @@ fn run(cli: Cli) -> Result<(), Failure> {
         Command::Man(args) => help::write_pages(&args.directory),
         Command::Backup(args) => backup::run(&global, args.command),
         Command::Wal(args) => wal::run(&global, args),
-        Command::Config(args) => commands::config::run(&global, args.command),
+        Command::Config(args) if !args.command.needs_server() => {
+            commands::config::run(&global, args.command)
+        }
         Command::Cert(args) => cert::run(&global, args.command),
         Command::Auth(AuthArgs { command: AuthCommand::ResetRoot(args) }) => {
             commands::auth::reset_root(&global, &args)

@@ -20,7 +20,7 @@ pub(crate) fn target_of(command: &str) -> Option<Target> {
         "get" | "set" | "del" | "cas" | "show" | "status" | "log" | "member" | "leader"
         | "bench" | "snapshot" | "export" | "import" | "txn" | "history" | "watch" | "compact"
         | "du" | "backup" | "revert" | "lease" | "lock" | "elect" | "user" | "role" | "auth"
-        | "health" | "top" | "quota" => Target::Cluster,
+        | "health" | "support-bundle" | "top" | "quota" => Target::Cluster,
         "serve" | "recover" | "wal" | "cert" | "config" => Target::Configuration,
         "shell" | "demo" => Target::Prompt,
         "etcd" | "help" | "version" | "completions" | "man" => Target::Nothing,

@@ -1,10 +1,12 @@
-//! Keys and changes as JSON objects. The REST API and `kvctl -o json` print the same ones.
+//! Keys, changes and reports as JSON objects. The REST API and `kvctl -o json` print the same ones.
 
 use base64::prelude::{BASE64_STANDARD, Engine};
 use data_encoding::HEXLOWER;
 use kvstore::clock::utc_time;
+use kvstore::diagnosis::Finding;
 use kvstore::store::usage::{RowKind, Usage, UsageRow};
 use kvstore::store::{Content, EntryRef};
+use kvstore::wire::latency::{Latency, LatencyReport};
 use serde_json::{Map, Value, json};
 
 /// Inserts a key as `key`, or as `key_hex` if it is not UTF-8.
@@ -79,6 +81,23 @@ pub fn usage_row(row: &UsageRow) -> Map<String, Value> {
     ];
     object.extend(numbers.map(|(name, number)| (name.to_owned(), number.into())));
     object
+}
+
+/// A slow disk or link.
+#[must_use]
+pub fn finding(Finding { server, cause, message }: &Finding) -> Value {
+    json!({ "server": server, "kind": cause.name(), "message": message })
+}
+
+/// The latency of one member's disk, and of its links if it is the leader.
+#[must_use]
+pub fn latency(report: &LatencyReport) -> Value {
+    let round_trip = |(id, it): &(String, Latency)| (id.clone(), json!(it.recent_us));
+    json!({
+        "sync_us": report.sync.map(|sync| sync.recent_us),
+        "sync_hanging_us": report.hang().map(|_| report.sync_pending_us),
+        "round_trip_us": report.round_trips.iter().map(round_trip).collect::<Map<_, _>>(),
+    })
 }
 
 #[cfg(test)]

@@ -80,6 +80,8 @@ pub mod clock;
 pub mod comparison;
 #[doc(hidden)]
 pub mod config;
+#[doc(hidden)]
+pub mod diagnosis;
 #[cfg(feature = "server")]
 #[doc(hidden)]
 pub mod escape;

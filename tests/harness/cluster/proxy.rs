@@ -38,6 +38,8 @@ struct State {
     kept_away: BTreeSet<String>,
     /// The bytes per second that the other servers share, and until when they have used them.
     bandwidth: Option<(u32, Instant)>,
+    /// The shortest time for which the bytes of other servers are held.
+    delay: Duration,
 }
 
 /// A connection that is open, or was.
@@ -78,6 +80,8 @@ impl Shared {
             *until
         });
         until.into_iter().for_each(|at| thread::sleep(at.duration_since(Instant::now())));
+        let delay = self.state().delay;
+        thread::sleep(delay);
     }
 }
 
@@ -125,6 +129,11 @@ impl Proxy {
     /// Limits the bytes per second that reach the server from all other servers together.
     pub fn limit_bandwidth(&self, bytes_per_second: u32) {
         self.shared.state().bandwidth = Some((bytes_per_second, Instant::now()));
+    }
+
+    /// Delays what the other servers send to the server by this time, or by up to twice as much.
+    pub fn delay_peers(&self, delay: Duration) {
+        self.shared.state().delay = delay;
     }
 
     /// How much the other servers have sent to the server, on all connections.

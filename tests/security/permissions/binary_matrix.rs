@@ -20,6 +20,7 @@ use kvstore::wire::activity::ActivityRequest;
 use kvstore::wire::admin::{Change, MemberChange, Transfer};
 use kvstore::wire::auth::{AuthCall, AuthRequest, Secret};
 use kvstore::wire::details::Details;
+use kvstore::wire::diagnostics::DiagnosticRequest;
 use kvstore::wire::feed::FeedRequest;
 use kvstore::wire::lease::{LeaseRequest, LeaseSubject};
 use kvstore::wire::query::{Features, PinnedRevision, Query, QuerySubject, ScanAt, Watch};
@@ -212,6 +213,7 @@ fn clients() -> Vec<Case> {
     let set = QuotaChange::Set(limits);
     vec![
         case(ActivityRequest { timeout_ms: TIMEOUT_MS }, Root),
+        case(DiagnosticRequest { timeout_ms: TIMEOUT_MS }, Root),
         case(quota(None), User),
         case(quota(Some(set)), Root),
         case(quota(Some(QuotaChange::Remove("none/".into()))), Root.failing("has no quota")),

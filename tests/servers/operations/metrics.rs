@@ -205,7 +205,9 @@ fn metrics_follow_the_cluster_and_match_the_manual() {
     assert_eq!(grpc(Gateway::of(leader), "Cluster/MemberPromote"), Some(200));
     wait_for(leader, "/livez", 200);
     set_quota(&cluster, "kvctl quota set q/ --keys 1 --bytes 1");
-    let text = wait_for(leader, "/metrics", 200);
+    let text = eventually("a round trip", LIMIT, || {
+        Some(wait_for(leader, "/metrics", 200)).filter(|it| it.contains("follower_round_trip"))
+    });
     assert!(!text.contains(key) && !text.contains(leader.data().to_str().unwrap()));
     let types = text.lines().filter_map(|line| line.strip_prefix("# TYPE ")?.split(' ').next());
     // Only a server with TLS has certificates, and only a full one has an alarm.

@@ -3,6 +3,7 @@
 
 mod clients;
 mod config;
+mod latency;
 mod level_hold;
 mod logs;
 mod metrics;
@@ -10,3 +11,4 @@ mod reclaim;
 mod rest;
 mod runbook;
 mod status;
+mod support;

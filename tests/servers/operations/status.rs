@@ -54,7 +54,7 @@ fn status_shows_details_differences_and_why_a_server_is_unreachable() {
     let columns: Vec<&str> =
         header.split(|it: char| !it.is_alphabetic()).filter(|it| !it.is_empty()).collect();
     let released = "id role address term commit applied durable last snapshot reachable";
-    assert_eq!(columns.join(" "), format!("{released} version uptime lag free writes"));
+    assert_eq!(columns.join(" "), format!("{released} version uptime lag free writes sync rtt"));
 
     let config = fs::read_to_string(cluster.config()).unwrap().replace("..2s", "..2200ms");
     let config = config.replace(&format!("{id}\"\n"), &format!("{id}\"\nhttp = \"{http}\"\n"));

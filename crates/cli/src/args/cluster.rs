@@ -1,5 +1,6 @@
 //! The arguments of the commands about a cluster: its health, its members and its leader.
 
+use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
@@ -14,9 +15,10 @@ Examples:
   kvctl health
   kvctl health --wait                   # before restarting the next server
   kvctl health --wait=30s -o json
+  kvctl health --strict                 # also fail for a slow disk or link
 
 Prints one line, and exits with code 0 if the cluster is healthy, 16 if it is degraded, or 17 if
-it is unavailable.
+it is unavailable. A slow disk or link is a warning, which changes the exit code only with --strict.
 
 Guide: kvctl help health")]
 pub(crate) struct HealthArgs {
@@ -29,6 +31,24 @@ pub(crate) struct HealthArgs {
         value_parser = values::duration
     )]
     pub(crate) wait: Option<Duration>,
+    /// Count a cluster with warnings as degraded
+    #[arg(long)]
+    pub(crate) strict: bool,
+}
+
+/// `support-bundle`.
+#[derive(Args, Debug)]
+#[command(after_help = "\
+Examples:
+  kvctl support-bundle bundle.json
+  kvctl support-bundle - | gzip > bundle.json.gz
+
+The bundle is one JSON document with the status, running settings, metrics and recent events of
+every server. It has addresses and file paths, but no keys, values or secrets. An unreachable server
+is noted in it. The command needs no leader, and needs the role root if auth is enabled.")]
+pub(crate) struct SupportBundleArgs {
+    /// The file to create, or - for stdout. With --yes, an existing file is replaced
+    pub(crate) file: PathBuf,
 }
 
 /// `member`.

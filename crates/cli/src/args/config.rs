@@ -17,7 +17,7 @@ Examples:
   kvctl config check kv.toml
   kvctl config show --id s1
 
-These commands read files only and need no running server. For the keys of the file, see
+Without --running, these commands read files only and need no server. For the keys of the file, see
 `kvctl help config`."
 )]
 pub(crate) struct ConfigArgs {
@@ -49,14 +49,25 @@ Examples:
   kvctl config show
   kvctl config show --id s1
   kvctl config show /etc/kvctl/cluster.toml -o json
+  kvctl config show --running           # the settings of the running servers
 
 A source is a line of the file, an environment variable, or the default. These are the values for a
-process that starts now, in this environment. `kvctl status` compares the running servers.")]
+process that starts now, in this environment. With --running, the servers report the values that
+they use, which needs the role root if auth is enabled.")]
     Show {
         /// The file to show [default: the file that other commands read]
         file: Option<PathBuf>,
         /// Show the settings of this server only, with {id} expanded in paths
         #[arg(long, value_name = "ID", add = Completes::Servers)]
         id: Option<String>,
+        /// Show the settings of the running servers instead of a file
+        #[arg(long, conflicts_with = "file")]
+        running: bool,
     },
+}
+
+impl ConfigCommand {
+    pub(crate) fn needs_server(&self) -> bool {
+        matches!(self, ConfigCommand::Show { running: true, .. })
+    }
 }

@@ -43,7 +43,7 @@ pub(crate) use cert::{CertArgs, CertCommand, CertFileArgs, IssueArgs};
 pub(crate) use clients::{QuotaArgs, QuotaCommand, TopArgs};
 pub(crate) use cluster::{
     AddArgs, HealthArgs, LeaderArgs, LeaderCommand, MemberArgs, MemberCommand, RemoveArgs,
-    ReplaceArgs, TransferArgs,
+    ReplaceArgs, SupportBundleArgs, TransferArgs,
 };
 pub(crate) use commands::{
     BenchArgs, BenchOperation, BenchTarget, CasArgs, CompletionsArgs, DelArgs, DemoArgs, EtcdArgs,
@@ -217,7 +217,7 @@ pub(crate) enum Command {
     Lock(LockArgs),
     /// Campaign in a leader election, or observe its leader
     Elect(ElectArgs),
-    /// Show the role, version, lag and free disk space of each server
+    /// Show the role, version, lag, free space and latency of each server
     #[command(after_help = "\
 Examples:
   kvctl status
@@ -229,6 +229,8 @@ Examples:
     Status,
     /// Check whether the cluster is healthy, degraded or unavailable
     Health(HealthArgs),
+    /// Save each server's status, settings, metrics and events
+    SupportBundle(SupportBundleArgs),
     /// Show a server's Raft log: the index, term and command of each entry
     Log(LogArgs),
     /// Run a server
@@ -339,7 +341,7 @@ pub(crate) const GROUPS: [(&str, &[&str]); 8] = [
         "Backup and recovery",
         &["backup", "revert", "snapshot", "export", "import", "wal", "recover"],
     ),
-    ("Tools", &["demo", "shell", "bench"]),
+    ("Tools", &["demo", "shell", "bench", "support-bundle"]),
     ("Help", &["help", "completions", "man", "version"]),
 ];
 

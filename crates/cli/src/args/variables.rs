@@ -55,6 +55,7 @@ fn counts(argument: &Arg, line: &CommandLine<'_>) -> bool {
     }
     let asks_a_cluster = match line.path() {
         ["snapshot", "inspect" | "verify" | "show" | "restore"] => false,
+        ["config", "show"] => line.has_option("running"),
         // It has a cluster of its own, but waits for it like any other.
         ["demo"] => name != "KVCTL_ENDPOINTS",
         [command, ..] => matches!(target_of(command), Some(Target::Cluster | Target::Prompt)),

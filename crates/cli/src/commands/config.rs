@@ -39,7 +39,7 @@ pub(crate) fn run(global: &Global, command: ConfigCommand) -> Result<(), Failure
             }
             &{ checked }
         }
-        ConfigCommand::Show { file, id } => {
+        ConfigCommand::Show { file, id, .. } => {
             let config = Config::discover(file.as_deref().or(global.config.as_deref()));
             &show(&config.map_err(|error| invalid(&error))?, id.as_deref())?
         }

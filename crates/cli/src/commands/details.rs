@@ -4,7 +4,9 @@ use std::time::Duration;
 
 use kvstore::Client;
 use kvstore::client::{ClusterStatus, ServerCondition, ServerStatus};
+use kvstore::diagnosis::{Finding, diagnose};
 use kvstore::wire::details::{DetailReport, WriteRefusal};
+use kvstore::wire::latency::LatencyReport;
 use kvstore::wire::response::{ServerRole, StatusReport};
 
 use super::each_server::ask_each;
@@ -44,6 +46,10 @@ impl ServerDetails {
 
     pub(super) fn details(&self) -> Option<&DetailReport> {
         self.details.as_ref().ok()?.as_ref()
+    }
+
+    pub(super) fn latency(&self) -> Option<&LatencyReport> {
+        self.details()?.latency.as_ref()
     }
 
     pub(super) fn is_member(&self) -> bool {
@@ -100,6 +106,12 @@ impl ServerDetails {
     pub(super) fn uptime(&self) -> Option<Duration> {
         self.report().map(|report| Duration::from_millis(report.uptime_ms))
     }
+}
+
+/// The slow disks and links of the members. An unreachable server may be one.
+pub(super) fn findings(servers: &[ServerDetails]) -> Vec<Finding> {
+    let members = servers.iter().filter(|it| it.is_member() || it.report().is_none());
+    diagnose(&Vec::from_iter(members.map(|it| (it.name(), it.latency()))))
 }
 
 /// The reason as it appears in text, such as `disk full`.

@@ -29,6 +29,7 @@ mod service_manager;
 pub(crate) mod startup;
 pub(crate) mod status;
 mod status_table;
+mod support;
 mod top;
 mod txn;
 mod typed_command;
@@ -41,7 +42,7 @@ use std::pin::pin;
 
 use interrupted::Undertaking;
 
-use crate::args::{Command, inherited_fences};
+use crate::args::{Command, ConfigArgs, ConfigCommand, inherited_fences};
 use crate::context::CommandContext;
 use crate::exit::Exit;
 use crate::failure::Failure;
@@ -136,6 +137,10 @@ async fn run(
         Command::Lease(args) => lease::run(context, args.command).await,
         Command::Status => status::run(context).await,
         Command::Health(args) => health::run(context, args).await,
+        Command::SupportBundle(args) => support::bundle(context, &args.file).await,
+        Command::Config(ConfigArgs { command: ConfigCommand::Show { running: true, id, .. } }) => {
+            support::settings(context, id.as_deref()).await
+        }
         Command::Log(args) => log::run(context, args, log::Uncommitted::Plain).await,
         Command::Member(args) => member::run(context, args).await,
         Command::Leader(args) => leader::run(context, args).await,

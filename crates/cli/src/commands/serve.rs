@@ -171,7 +171,7 @@ fn launch(
     let configured = config.server(&args.id).map(|server| server.metrics_listen.clone());
     let configured = configured.ok().filter(|listen| !listen.is_empty());
     let metrics_listen = args.metrics_listen.clone().map(|it| vec![it.into()]).or(configured);
-    let http = http_launch(&args, &config, takeover);
+    let (http, front_end) = http_launch(&args, &config, takeover).unzip();
     let metrics = metrics_listen.map(|listen| metrics_launch(listen, http.as_ref()));
     let mut launch = Launch::new(args.id, config);
     (launch.data, launch.address, launch.join) = (args.data, args.addr, join);
@@ -179,6 +179,7 @@ fn launch(
     launch.exposure = if args.insecure { Exposure::Insecure } else { Exposure::LoopbackOnly };
     launch.is_temporary = args.exit_with.is_some();
     launch.config.node.io_threads = args.io_threads.or(launch.config.node.io_threads);
+    launch.render_metrics = Some(kvhttp::FrontEnd::render_metrics(front_end.as_deref()));
     (launch.http, launch.metrics) = (http, metrics);
     launch
 }
@@ -207,7 +208,11 @@ pub(crate) fn explain(error: ServeError, data: &Path, id: &str) -> Failure {
 }
 
 /// Returns how the server serves its HTTP address, if it has one.
-fn http_launch(args: &ServeArgs, config: &Config, takeover: Option<String>) -> Option<HttpLaunch> {
+fn http_launch(
+    args: &ServeArgs,
+    config: &Config,
+    takeover: Option<String>,
+) -> Option<(HttpLaunch, Arc<kvhttp::FrontEnd>)> {
     let chosen = match args.http.clone() {
         Some(advertised) => Some(HttpAddress::single(advertised, args.http_listen.clone())),
         None => config.server(&args.id).ok().and_then(|server| server.http.clone()),
@@ -221,7 +226,8 @@ fn http_launch(args: &ServeArgs, config: &Config, takeover: Option<String>) -> O
     let front_end = kvhttp::FrontEnd::new(config.http.clone(), &address)
         .with_servers(&config.servers, args.addr.as_deref())
         .with_takeover(takeover);
-    Some(HttpLaunch { address, is_optional, front_end: Arc::new(front_end) })
+    let front_end = Arc::new(front_end);
+    Some((HttpLaunch { address, is_optional, front_end: Arc::clone(&front_end) as _ }, front_end))
 }
 
 /// The listener for metrics shares the front end of the HTTP address, whose calls it reports.

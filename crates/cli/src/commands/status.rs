@@ -12,7 +12,7 @@ use kvstore::wire::response::{Member, MemberKind, Receiving, StatusReport};
 use serde_json::{Map, Value, json};
 
 use super::certificates::Certificates;
-use super::details::{Difference, ServerDetails, differences};
+use super::details::{Difference, ServerDetails, differences, findings};
 use super::features::Features;
 use super::json_fields::key_json;
 use super::member::progress_json;
@@ -22,12 +22,26 @@ use crate::failure::Failure;
 use crate::invocation::Invocation;
 use crate::output::{self, Answer};
 
-struct StatusAnswer<'a> {
+pub(super) struct StatusAnswer<'a> {
     status: &'a ClusterStatus,
-    servers: Vec<ServerDetails>,
+    pub(super) servers: Vec<ServerDetails>,
     features: Features,
     certificates: Certificates,
     invocation: &'a Invocation,
+}
+
+impl<'a> StatusAnswer<'a> {
+    /// Requests the details of the servers that have responded.
+    pub(super) async fn request(context: &'a CommandContext, status: &'a ClusterStatus) -> Self {
+        let client = context.client();
+        let (servers, features, certificates) = tokio::join!(
+            ServerDetails::request(client, status),
+            Features::ask(client, status),
+            Certificates::request(client, status),
+        );
+        let features = Features::new(status, features, &servers);
+        StatusAnswer { status, servers, features, certificates, invocation: context.invocation() }
+    }
 }
 
 impl Answer for StatusAnswer<'_> {
@@ -50,6 +64,9 @@ impl Answer for StatusAnswer<'_> {
             }
         } else {
             writeln!(out, "{}", status_table::complete(&self.servers, self.status.leader()))?;
+        }
+        for finding in findings(&self.servers) {
+            writeln!(out, "{}", output::fitted(&finding.message))?;
         }
         for server in &self.servers {
             if let Some(name) = server.full_name() {
@@ -98,6 +115,7 @@ impl Answer for StatusAnswer<'_> {
             "members": self.json_lines(),
             "differing_settings": differing.collect::<Vec<_>>(),
             "feature_level_held_by": self.features.held_by(),
+            "slow": Value::from_iter(findings(&self.servers).iter().map(kvhttp::json::finding)),
         })
     }
 
@@ -167,6 +185,7 @@ fn server_json(
         "name": report.map(|report| server.full_name().unwrap_or(&report.node)),
         "build_commit": details.and_then(|details| details.build_commit.as_ref()),
         "feature_level_hold": details.and_then(|details| details.level_hold).map(|level| level.0),
+        "latency": server.latency().map(kvhttp::json::latency),
     });
     // Only while there is something to tell.
     if let Some(receiving) = report.and_then(|report| report.receiving.as_ref())
@@ -202,21 +221,8 @@ fn receiving_json(receiving: &Receiving) -> Value {
 
 /// `kvctl status`.
 pub(crate) async fn run(context: &CommandContext) -> Result<(), Failure> {
-    let client = context.client();
-    let status = client.cluster().status().await;
-    let (servers, features, certificates) = tokio::join!(
-        ServerDetails::request(client, &status),
-        Features::ask(client, &status),
-        Certificates::request(client, &status),
-    );
-    let features = Features::new(&status, features, &servers);
-    context.answer(&StatusAnswer {
-        status: &status,
-        servers,
-        features,
-        certificates,
-        invocation: context.invocation(),
-    })?;
+    let status = context.client().cluster().status().await;
+    context.answer(&StatusAnswer::request(context, &status).await)?;
     for warning in warnings(&status) {
         context.note(&warning);
     }

@@ -4,13 +4,14 @@
 use std::time::Duration;
 
 use kvstore::config::format_short_size;
+use kvstore::diagnosis::format_time;
 use kvstore::wire::response::StatusReport;
 
 use super::details::{ServerDetails, refusal_text};
 use crate::output::Table;
 
 const NAME_COLUMNS: &[&str] = &["id", "role", "address"];
-const OVERVIEW_COLUMNS: &[&str] = &["version", "uptime", "lag", "free", "writes"];
+const OVERVIEW_COLUMNS: &[&str] = &["version", "uptime", "lag", "free", "writes", "sync", "rtt"];
 const INDEX_COLUMNS: &[&str] =
     &["term", "commit", "applied", "durable", "last", "snapshot", "reachable"];
 
@@ -18,7 +19,7 @@ const INDEX_COLUMNS: &[&str] =
 pub(super) fn overview(servers: &[ServerDetails], leader: Option<&StatusReport>) -> Table {
     let mut table = Table::new(&[NAME_COLUMNS, OVERVIEW_COLUMNS].concat())
         .first_to_go(&["address", "version", "uptime", "free"]);
-    servers.iter().for_each(|it| table.row(row(it, leader, overview_cells(it, leader))));
+    servers.iter().for_each(|it| table.row(row(it, leader, overview_cells(it, leader, servers))));
     table
 }
 
@@ -34,12 +35,19 @@ pub(super) fn indexes(servers: &[ServerDetails], leader: Option<&StatusReport>) 
 pub(super) fn complete(servers: &[ServerDetails], leader: Option<&StatusReport>) -> Table {
     let mut table = Table::new(&[NAME_COLUMNS, INDEX_COLUMNS, OVERVIEW_COLUMNS].concat());
     for server in servers {
-        table.row(row(server, leader, index_cells(server).chain(overview_cells(server, leader))));
+        let overview = overview_cells(server, leader, servers);
+        table.row(row(server, leader, index_cells(server).chain(overview)));
     }
     table
 }
 
-fn overview_cells(server: &ServerDetails, leader: Option<&StatusReport>) -> [Option<String>; 5] {
+fn overview_cells(
+    server: &ServerDetails,
+    leader: Option<&StatusReport>,
+    servers: &[ServerDetails],
+) -> [Option<String>; 7] {
+    let leading = leader.and_then(|leader| servers.iter().find(|it| it.name() == leader.node));
+    let round_trip = leading.and_then(|it| it.latency()?.round_trip_to(server.name()));
     let details = server.details();
     let accepts_writes = details.is_some() && leader.is_some() && server.is_member();
     let refusal = server.write_refusal().map(|refusal| refusal_text(&refusal));
@@ -49,7 +57,17 @@ fn overview_cells(server: &ServerDetails, leader: Option<&StatusReport>) -> [Opt
         lag(server, leader).map(|entries| entries.to_string()),
         details.and_then(|it| it.disk_free_bytes).map(format_short_size),
         refusal.or(accepts_writes.then(|| "ok".to_owned())),
+        server.latency().and_then(|it| match it.hang() {
+            Some(hang) => Some(format!(">{}", short_latency(hang))),
+            None => Some(short_latency(it.sync?.recent())),
+        }),
+        round_trip.map(|it| short_latency(it.recent())),
     ]
+}
+
+/// A cell has no space, so that a script can split a row at spaces.
+fn short_latency(time: Duration) -> String {
+    format_time(time).replace(' ', "")
 }
 
 fn index_cells(server: &ServerDetails) -> impl Iterator<Item = Option<String>> {

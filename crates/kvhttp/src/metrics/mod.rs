@@ -4,6 +4,7 @@
 mod calls;
 mod family;
 mod health;
+mod latency;
 mod peers;
 mod process;
 mod quotas;
@@ -15,7 +16,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use kvstore::frontend::Handle;
-use kvstore::metrics::{ServerMetrics, WatchMetrics};
+use kvstore::metrics::{FromMetrics, RenderMetrics, ServerMetrics, WatchMetrics};
 use kvstore::service::{Admin, Caller, Inspection, Report, ResponseBody};
 use kvstore::store::prefix_quota::QuotaStatus;
 use prometheus_client::collector::Collector;
@@ -59,11 +60,25 @@ pub(crate) fn render(scrape: Scrape) -> Option<String> {
     Some(family::remove_marked_suffixes(&text))
 }
 
+impl crate::FrontEnd {
+    /// Renders the metrics of a support bundle, with the calls that this front end has served. It
+    /// omits the quotas, because their prefixes are parts of keys.
+    #[must_use]
+    pub fn render_metrics(front_end: Option<&Self>) -> RenderMetrics {
+        let requests = front_end.map(|it| Arc::clone(&it.shared.counts)).unwrap_or_default();
+        FromMetrics(Arc::new(move |server, watches| {
+            let (requests, quotas) = (Arc::clone(&requests), Vec::new());
+            render(Scrape { server, requests, watches, quotas, has_grpc_histograms: false })
+        }))
+    }
+}
+
 impl Collector for Scrape {
     fn encode(&self, encoder: DescriptorEncoder<'_>) -> fmt::Result {
         let out = &mut Families(encoder);
         server::encode(out, &self.server)?;
         peers::encode(out, &self.server)?;
+        latency::encode(out, &self.server)?;
         store::encode(out, &self.server, self.watches)?;
         quotas::encode(out, &self.quotas)?;
         self.requests.encode(out)?;

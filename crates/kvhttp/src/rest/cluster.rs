@@ -5,11 +5,12 @@ use std::time::Duration;
 
 use http::{Response, StatusCode};
 use kvstore::clock;
+use kvstore::diagnosis::{MemberLatency, diagnose};
 use kvstore::service::{
     ClusterReport, Inspection, MemberOverview, MemberState, Overview, PeerReports, Report,
 };
 use kvstore::wire::request::Consistency;
-use kvstore::wire::response::Feed;
+use kvstore::wire::response::{Feed, MemberKind};
 use kvstore::wire::server_report::{RecentEvent, ServerReport};
 use serde_json::{Map, Value, json};
 use tokio::time::{Instant, sleep_until};
@@ -54,8 +55,17 @@ pub(super) async fn cluster(context: &Context) -> Result<Response<ResponseBody>,
         output.text(if index == 0 { "" } else { "," });
         output.object(event).await?;
     }
-    output.text("]}\n");
+    let members = overview.members.iter().filter(|it| it.listed.kind != MemberKind::Joining);
+    let slow = diagnose(&Vec::from_iter(members.map(current_latency)));
+    let slow = Value::from_iter(slow.iter().map(crate::json::finding));
+    output.text(&format!("],\"slow\":{slow}}}\n"));
     Ok(response::whole(StatusCode::OK, JSON, output.finish()?))
+}
+
+/// An unreachable member keeps its last report, which says nothing about the present.
+fn current_latency(member: &MemberOverview) -> MemberLatency<'_> {
+    let report = member.report.as_ref().filter(|_| member.state == MemberState::Up);
+    (&member.listed.id, report.and_then(|(_, report)| report.latency.as_ref()))
 }
 
 /// Returns the overview when the requested reports have arrived, or are overdue.
@@ -127,6 +137,7 @@ fn report_json(report: &ServerReport, commands: &Commands) -> Value {
         "uptime_ms": status.uptime_ms,
         "warnings": status.warnings,
         "receiving": receiving,
+        "latency": report.latency.as_ref().map(crate::json::latency),
         "matched": matched.collect::<Map<_, _>>(),
         "log": log.collect::<Value>(),
     })

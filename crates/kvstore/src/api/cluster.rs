@@ -6,6 +6,7 @@ use crate::client::{ClusterStatus, Endpoint, ServerCondition, Transport};
 use crate::store::{Fence, Revision};
 use crate::wire::admin::{Changed, MemberChange, Transferred};
 use crate::wire::details::DetailReport;
+use crate::wire::diagnostics::DiagnosticReport;
 use crate::wire::feed::FeedPage;
 use crate::wire::query::FeatureReport;
 use crate::wire::response::{LogEntries, StatusReport};
@@ -93,6 +94,17 @@ impl Cluster {
     /// The server did not respond.
     pub async fn details_of(&self, server: &Endpoint) -> Result<DetailReport, ServerCondition> {
         self.transport.details(server).await
+    }
+
+    /// The running settings, the metrics and the recent events of one server.
+    ///
+    /// # Errors
+    /// The caller is not root, or the server is too old or did not respond.
+    pub async fn diagnostics_of(
+        &self,
+        server: &Endpoint,
+    ) -> Result<DiagnosticReport, ServerCondition> {
+        self.transport.diagnostics(server).await
     }
 
     /// Has a quorum confirm that this server leads. The user needs no permission.

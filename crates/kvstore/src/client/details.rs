@@ -1,5 +1,7 @@
 //! Requests to one server that `status` and `health` need in addition to its status.
 
+use std::time::Duration;
+
 use bytes::Bytes;
 
 use super::cause::Cause;
@@ -11,21 +13,24 @@ use super::server_pool::ServerChoice;
 use super::transport::Transport;
 use crate::store::auth::AuthError;
 use crate::wire::details::{DetailReport, Details, PROBE_KEY};
-use crate::wire::frame::{self, FRAME_BYTES_MAX, Frame, Kind, Message};
+use crate::wire::diagnostics::{DiagnosticReport, DiagnosticRequest};
+use crate::wire::frame::{self, FRAME_BYTES_MAX, Frame, Message};
 use crate::wire::request::Get;
 use crate::wire::{Consistency, Request, Response, Route};
 
 impl Transport {
     /// The version, disk and settings of a server.
     pub(crate) async fn details(&self, server: &Endpoint) -> Result<DetailReport, ServerCondition> {
-        let frame = self.inspect(server, |timeout_ms| Details { timeout_ms }).await?;
-        if frame.kind == Kind::DETAIL_REPORT {
-            return DetailReport::decode_body(&frame.body).map_err(ServerCondition::malformed);
-        }
-        match Response::decode(&frame).map_err(ServerCondition::malformed)? {
-            Response::Error(error) => Err(ServerCondition::Refused(error.into())),
-            other => Err(diagnose::unexpected(other)),
-        }
+        decode_report(&self.inspect(server, |timeout_ms| Details { timeout_ms }).await?)
+    }
+
+    /// The settings, metrics and events of a server. They are large, so they get the whole timeout.
+    pub(crate) async fn diagnostics(
+        &self,
+        server: &Endpoint,
+    ) -> Result<DiagnosticReport, ServerCondition> {
+        let request = |timeout_ms| DiagnosticRequest { timeout_ms };
+        decode_report(&self.inspect_within(self.inner.options.timeout, server, request).await?)
     }
 
     /// Sends a request that [`Request`] has no variant for. `request` receives the timeout in
@@ -35,7 +40,16 @@ impl Transport {
         server: &Endpoint,
         request: impl FnOnce(u32) -> M,
     ) -> Result<Frame, ServerCondition> {
-        let (index, patience) = (self.inner.find(server)?, self.status_timeout());
+        self.inspect_within(self.status_timeout(), server, request).await
+    }
+
+    async fn inspect_within<M: Message>(
+        &self,
+        patience: Duration,
+        server: &Endpoint,
+        request: impl FnOnce(u32) -> M,
+    ) -> Result<Frame, ServerCondition> {
+        let index = self.inner.find(server)?;
         let request = request(u32::try_from(patience.as_millis()).unwrap_or(u32::MAX));
         let lost = || ServerCondition::Failed(Cause::other("connection lost"));
         let exchange = async {
@@ -68,5 +82,15 @@ impl Transport {
                 if is_denied { Ok(()) } else { Err(error) }
             },
         )
+    }
+}
+
+fn decode_report<M: Message>(frame: &Frame) -> Result<M, ServerCondition> {
+    if frame.kind == M::KIND {
+        return M::decode_body(&frame.body).map_err(ServerCondition::malformed);
+    }
+    match Response::decode(frame).map_err(ServerCondition::malformed)? {
+        Response::Error(error) => Err(ServerCondition::Refused(error.into())),
+        other => Err(diagnose::unexpected(other)),
     }
 }

@@ -4,6 +4,8 @@
 mod histogram;
 
 use std::collections::BTreeMap;
+use std::fmt;
+use std::sync::Arc;
 use std::time::Duration;
 
 use raft::node::NodeId;
@@ -11,6 +13,7 @@ use raft::node::NodeId;
 pub use self::histogram::Histogram;
 use crate::leader::quota::StorageUsage;
 use crate::store::counts::ChangeCounts;
+use crate::wire::diagnostics::DiagnosticReport;
 
 /// The metrics of one server at one moment. They contain no keys, paths or addresses, because any
 /// client may read them.
@@ -41,6 +44,8 @@ pub struct ServerMetrics {
     pub log_bytes_written: u64,
     /// The time until each server acknowledged a heartbeat, for a sample of the heartbeats.
     pub round_trips: BTreeMap<NodeId, Histogram>,
+    /// The recent latency of its disk and links.
+    pub latency: crate::wire::latency::LatencyReport,
     /// The traffic with each server to which it keeps a connection.
     pub peers: BTreeMap<NodeId, PeerTraffic>,
     /// The servers to which it is sending a snapshot.
@@ -75,6 +80,25 @@ pub struct ServerMetrics {
     pub client_connections_max: u32,
     /// The expiry of each certificate by its use, in seconds of Unix time.
     pub certificates: Vec<(&'static str, i64)>,
+    /// Builds the server's part of a support bundle, which is only for the role `root`.
+    pub(crate) diagnostics: Option<DiagnosticSource>,
+}
+
+/// A function of a server's metrics, which any thread can call.
+#[derive(Clone)]
+pub struct FromMetrics<T>(pub Arc<MetricsFn<T>>);
+
+type MetricsFn<T> = dyn Fn(Box<ServerMetrics>, WatchMetrics) -> T + Send + Sync;
+
+/// Encodes metrics in the text format of Prometheus. Only `kvhttp` knows their names.
+pub type RenderMetrics = FromMetrics<Option<String>>;
+
+pub(crate) type DiagnosticSource = FromMetrics<DiagnosticReport>;
+
+impl<T> fmt::Debug for FromMetrics<T> {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.write_str("FromMetrics")
+    }
 }
 
 /// What the event loop has counted since the server started.

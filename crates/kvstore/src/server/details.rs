@@ -46,6 +46,7 @@ impl Server {
             damaged_keys: damaged_keys.into_iter().map(Bytes::copy_from_slice).collect(),
             purge_step: purge.map(|purge| step_name(purge.step).to_owned()),
             purge_bytes_left: purge.map_or(0, |purge| purge.stale_bytes),
+            latency: Some(self.latency_report()),
         }
     }
 }

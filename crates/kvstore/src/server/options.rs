@@ -12,6 +12,7 @@ use super::events::Logger;
 use super::layout::Layout;
 use crate::config::{Config, HttpAddress, HttpUrl};
 use crate::frontend::{Handle, HttpFrontEnd};
+use crate::metrics::RenderMetrics;
 use crate::service::Machine;
 use crate::store::FeatureLevel;
 use crate::value_files::ValueOptions;
@@ -53,6 +54,8 @@ pub struct Launch {
     pub http: Option<HttpLaunch>,
     /// The listener for health checks and metrics, if the server has one.
     pub metrics: Option<MetricsLaunch>,
+    /// Without it, a support bundle has no metrics of this server.
+    pub render_metrics: Option<RenderMetrics>,
     /// The log. Without it, the server reports only through its `Event`s.
     pub logger: Option<Logger>,
     /// Notify it to make the server reload the files of `[tls]` at once.
@@ -120,6 +123,7 @@ impl Launch {
             on_start: None,
             http: None,
             metrics: None,
+            render_metrics: None,
             logger: None,
             reload: Arc::default(),
             turn_runner: None,

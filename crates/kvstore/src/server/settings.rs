@@ -23,6 +23,7 @@ use crate::config::{
     socket_path,
 };
 use crate::frontend::LoginPolicy;
+use crate::metrics::RenderMetrics;
 use crate::store::{FeatureLevel, MemberAttributes, UrlList};
 use crate::value_files::ValueOptions;
 use crate::wire::handshake::Timing;
@@ -62,6 +63,7 @@ pub(super) struct Settings {
     pub(super) is_temporary: bool,
     pub(super) level_hold: Option<FeatureLevel>,
     pub(super) build_commit: Option<&'static str>,
+    pub(super) render_metrics: Option<RenderMetrics>,
     pub(super) tick: Duration,
     pub(super) timing: Timing,
     /// The keys and values that `kvctl status` compares between servers.
@@ -113,6 +115,7 @@ impl Settings {
             is_temporary: launch.is_temporary,
             level_hold: launch.level_hold,
             build_commit: launch.build_commit,
+            render_metrics: launch.render_metrics.clone(),
             values: launch.values.unwrap_or_else(|| value_options(config)),
             disk: launch.disk.clone(),
             name: launch.name.clone(),

@@ -26,11 +26,12 @@ struct Contact {
 /// therefore reported only if a second check finds it silent too.
 const SILENT_CHECKS_MIN: u32 = 2;
 
-/// Checks the followers periodically, which adds no work to a turn of the event loop.
+/// Checks the followers and the latency periodically, which adds no work to a turn.
 pub(super) async fn run(server: SharedServer) {
     let mut contacts: BTreeMap<(Term, Member), Contact> = BTreeMap::new();
     loop {
         sleep(CHECK_INTERVAL).await;
+        server.borrow_mut().check_latency();
         let server = server.borrow();
         let Some(node) = server.local.node() else { continue };
         let timeout = server.settings.election_timeout_max();

@@ -8,6 +8,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use super::frame::{Kind, Message};
+use super::latency::LatencyReport;
 use crate::store::FeatureLevel;
 use crate::store::codec::{self, DecodeError};
 
@@ -90,6 +91,9 @@ pub struct DetailReport {
     /// field.
     #[serde(skip)]
     pub purge_bytes_left: u64,
+    /// The latency of its disk and links. The report of release 0.1.2 ends before this field.
+    #[serde(skip)]
+    pub latency: Option<LatencyReport>,
 }
 
 impl DetailReport {
@@ -153,6 +157,7 @@ impl Message for DetailReport {
             append_optional(out, &self.damaged_keys),
             append_optional(out, &self.purge_step),
             append_optional(out, &self.purge_bytes_left),
+            append_optional(out, &self.latency),
         ];
         out.truncate(ends.into_iter().flatten().max().unwrap_or(required_end));
     }
@@ -171,6 +176,7 @@ impl Message for DetailReport {
             damaged_keys: take_optional::<KeyList>(&mut rest)?.0,
             purge_step: take_optional(&mut rest)?,
             purge_bytes_left: take_optional(&mut rest)?,
+            latency: take_optional(&mut rest)?,
             ..report
         })
     }

@@ -103,6 +103,8 @@ impl Kind {
     pub const ACTIVITY: Kind = Kind(0x35);
     /// Lists or changes the quotas of prefixes.
     pub const QUOTA: Kind = Kind(0x36);
+    /// Requests a server's settings, metrics and events. It needs version 8.
+    pub const DIAGNOSTICS: Kind = Kind(0x37);
 
     /// Answer to `GET`.
     pub const VALUE: Kind = Kind(0x20);
@@ -142,6 +144,8 @@ impl Kind {
     pub const ACTIVITY_REPORT: Kind = Kind(0x61);
     /// The response to `QUOTA`.
     pub const QUOTA_REPORT: Kind = Kind(0x62);
+    /// The response to `DIAGNOSTICS`.
+    pub const DIAGNOSTIC_REPORT: Kind = Kind(0x63);
 
     /// The first of the numbers that belong to messages between servers.
     pub const PEER_FIRST: Kind = Kind(0x40);

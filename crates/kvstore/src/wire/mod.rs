@@ -19,11 +19,13 @@ pub mod activity;
 pub mod admin;
 pub mod auth;
 pub mod details;
+pub mod diagnostics;
 #[cfg(feature = "service")]
 pub mod digest;
 pub mod feed;
 pub mod frame;
 pub mod handshake;
+pub mod latency;
 pub mod lease;
 #[cfg(feature = "service")]
 pub mod peer;

@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use super::activity::Activity;
 use super::frame::{self, FRAME_BYTES_MAX, Frame, FrameError, Kind};
+use super::latency::LatencyReport;
 use super::peer::Recipient;
 use super::response::StatusReport;
 use crate::store::codec::{self, DecodeError};
@@ -38,6 +39,8 @@ pub enum ReportMessage {
     ActivityRequest,
     /// What the sender's clients do.
     Activity(Arc<Activity>),
+    /// The sender's report with its field `latency`. It needs protocol version 8.
+    ReportWithLatency(Arc<ServerReport>, LatencyReport),
 }
 
 /// A server's report on itself. It contains no keys or values, because the server that shows it may
@@ -54,6 +57,9 @@ pub struct ServerReport {
     /// Its recent Raft events, oldest first.
     #[serde(deserialize_with = "codec::at_most::<EVENTS_MAX, _, _>")]
     pub events: Vec<RecentEvent>,
+    /// The latency of its disk and links, which only [`ReportMessage::ReportWithLatency`] carries.
+    #[serde(skip)]
+    pub latency: Option<LatencyReport>,
 }
 
 /// An event that a server has logged.
@@ -89,7 +95,7 @@ pub fn decode(frame: &Frame) -> Result<(Recipient, ReportMessage), DecodeError> 
     if !matches!(message, ReportMessage::Activity(_)) {
         codec::within("server report", &frame.body, BODY_BYTES_MAX)?;
     }
-    if let ReportMessage::Report(report) = &message
+    if let ReportMessage::Report(report) | ReportMessage::ReportWithLatency(report, _) = &message
         && (report.status.members.len() > Configuration::MEMBERS_MAX as usize
             || report.status.warnings.len() > WARNINGS_MAX
             || report.events.iter().any(|event| event.json.len() > EVENT_BYTES_MAX))

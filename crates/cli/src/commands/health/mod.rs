@@ -38,13 +38,18 @@ struct Health {
     /// The report of the leader, if a quorum has confirmed it.
     leader: Option<StatusReport>,
     problems: Vec<Problem>,
+    /// They do not change the exit code.
+    warnings: Vec<Problem>,
 }
 
 /// `kvctl health`.
 pub(super) async fn run(context: &CommandContext, args: HealthArgs) -> Result<(), Failure> {
     let (started, limit) = (Instant::now(), args.wait.unwrap_or_default());
     loop {
-        let health = check(context.client()).await?;
+        let mut health = check(context.client()).await?;
+        if args.strict {
+            health.problems.append(&mut health.warnings);
+        }
         let remaining = limit.saturating_sub(started.elapsed());
         match health.exit() {
             Exit::Ok => return context.confirm(&health),
@@ -64,7 +69,8 @@ async fn check(client: &Client) -> Result<Health, Failure> {
     let leaders = leaders.filter(|(_, report)| report.role == ServerRole::Leader);
     let Some((server, claim)) = leaders.max_by_key(|(_, report)| report.term) else {
         check_access(&status)?;
-        return Ok(Health { leader: None, problems: problems::without_leader(&status) });
+        let servers = ServerDetails::request(client, &status).await;
+        return Ok(Health::new(None, problems::without_leader(&status), &servers));
     };
     let (claim, started) = (claim.clone(), Instant::now());
     if let Err(condition) = client.cluster().confirm_leader(&server.endpoint).await {
@@ -76,8 +82,8 @@ async fn check(client: &Client) -> Result<Health, Failure> {
         let servers = ServerDetails::request(client, &status).await;
         let problems = Vec::from_iter(servers.iter().filter_map(problems::mismatch));
         return Ok(match problems.iter().any(|it| it.server.as_ref() == Some(&claim.node)) {
-            true => Health { leader: None, problems },
-            false => Health::unconfirmed(&claim, &condition.to_string()),
+            true => Health::new(None, problems, &servers),
+            false => Health::unconfirmed(&claim, &condition.to_string(), &servers),
         });
     }
     let heartbeat = Duration::from_millis(claim.timing.heartbeat_ms.into());
@@ -88,14 +94,15 @@ async fn check(client: &Client) -> Result<Health, Failure> {
         let is_same = |it: &&StatusReport| {
             (&it.node, it.term, it.role) == (&claim.node, claim.term, ServerRole::Leader)
         };
+        let servers = ServerDetails::request(client, &status).await;
         let Some(leader) = status.reports().find(is_same) else {
-            return Ok(Health::unconfirmed(&claim, "it stepped down or stopped during the check"));
+            let why = "it stepped down or stopped during the check";
+            return Ok(Health::unconfirmed(&claim, why, &servers));
         };
         let goal = Goal { commit: *commit.get_or_insert(leader.commit), heard_within: elapsed };
-        let servers = ServerDetails::request(client, &status).await;
         let problems = problems::with_leader(leader, &servers, goal);
         if is_last || !problems.iter().any(|problem| problem.kind.may_pass()) {
-            return Ok(Health { leader: Some(leader.clone()), problems });
+            return Ok(Health::new(Some(leader.clone()), problems, &servers));
         }
         tokio::time::sleep(POLL_INTERVAL).await;
     }
@@ -125,10 +132,18 @@ async fn refresh(client: &Client, status: &mut ClusterStatus) {
 }
 
 impl Health {
-    fn unconfirmed(claim: &StatusReport, why: &str) -> Health {
+    fn new(
+        leader: Option<StatusReport>,
+        problems: Vec<Problem>,
+        servers: &[ServerDetails],
+    ) -> Health {
+        Health { leader, problems, warnings: problems::warnings(servers) }
+    }
+
+    fn unconfirmed(claim: &StatusReport, why: &str, servers: &[ServerDetails]) -> Health {
         let text = format!("is not confirmed as the leader by a quorum ({why})");
         let problems = vec![Problem::of(&claim.node, ProblemKind::NoLeader, &text)];
-        Health { leader: None, problems }
+        Health::new(None, problems, servers)
     }
 
     fn exit(&self) -> Exit {
@@ -167,18 +182,26 @@ impl Health {
             let (id, term) = (&leader.node, leader.term);
             return format!("{members} member{plural}, leader {id}, term {term}{caution}");
         }
-        let shown = self.problems.iter().take(PROBLEMS_SHOWN_MAX);
-        let mut parts: Vec<String> = shown.map(|problem| problem.message.clone()).collect();
-        let more = self.problems.len() - parts.len();
-        parts.extend((more > 0).then(|| format!("and {more} more")));
-        // The text of a server's error may have several lines.
-        parts.join("; ").replace(char::is_control, " ")
+        one_line(&self.problems)
     }
+}
+
+fn one_line(problems: &[Problem]) -> String {
+    let shown = problems.iter().take(PROBLEMS_SHOWN_MAX);
+    let mut parts: Vec<String> = shown.map(|problem| problem.message.clone()).collect();
+    let more = problems.len() - parts.len();
+    parts.extend((more > 0).then(|| format!("and {more} more")));
+    // The text of a server's error may have several lines.
+    parts.join("; ").replace(char::is_control, " ")
 }
 
 impl Answer for Health {
     fn text(&self, out: &mut dyn Write) -> io::Result<()> {
-        writeln!(out, "{}: {}", self.name(), self.summary())
+        write!(out, "{}: {}", self.name(), self.summary())?;
+        if !self.warnings.is_empty() {
+            write!(out, "; warning: {}", one_line(&self.warnings))?;
+        }
+        writeln!(out)
     }
 
     fn json(&self) -> Value {
@@ -193,6 +216,7 @@ impl Answer for Health {
             "members": self.members(),
             "voters": self.voters(),
             "problems": self.problems.iter().map(problem).collect::<Vec<_>>(),
+            "warnings": self.warnings.iter().map(problem).collect::<Vec<_>>(),
         })
     }
 }

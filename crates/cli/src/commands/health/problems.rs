@@ -3,9 +3,10 @@
 use std::time::Duration;
 
 use kvstore::client::{ClusterStatus, ServerCondition};
+use kvstore::diagnosis::{Cause, Finding};
 use kvstore::wire::response::{Member, MemberKind, StatusReport};
 
-use crate::commands::details::{ServerDetails, refusal_text};
+use crate::commands::details::{ServerDetails, findings, refusal_text};
 
 /// One reason why a cluster is not healthy.
 #[derive(Debug)]
@@ -28,6 +29,7 @@ pub(super) enum ProblemKind {
     Mismatch,
     Disconnected,
     Behind,
+    Slow(Cause),
 }
 
 /// What every member must have reached.
@@ -52,6 +54,7 @@ impl ProblemKind {
             ProblemKind::Mismatch => "mismatch",
             ProblemKind::Disconnected => "disconnected",
             ProblemKind::Behind => "behind",
+            ProblemKind::Slow(cause) => cause.name(),
         }
     }
 
@@ -74,6 +77,17 @@ impl Problem {
     fn unreachable(server: &str, why: &ServerCondition) -> Problem {
         Problem::of(server, ProblemKind::Unreachable, &format!("is unreachable ({why})"))
     }
+}
+
+/// What an operator should know, although it is no reason to stop a rolling restart or to fail a
+/// probe.
+pub(super) fn warnings(servers: &[ServerDetails]) -> Vec<Problem> {
+    let warning = |Finding { server, cause, message }| Problem {
+        server,
+        kind: ProblemKind::Slow(cause),
+        message,
+    };
+    findings(servers).into_iter().map(warning).collect()
 }
 
 /// The problems of a cluster in which no server that responded claims to lead.

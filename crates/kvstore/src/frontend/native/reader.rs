@@ -167,7 +167,7 @@ fn is_administrative(frame: &Frame) -> bool {
     match frame.kind {
         Kind::STATUS | Kind::DETAILS | Kind::FEATURES | Kind::CERTIFICATES | Kind::LOG => true,
         Kind::LOGIN | Kind::AUTH | Kind::ACTIVITY | Kind::USAGE | Kind::QUOTA => true,
-        Kind::CHANGE | Kind::TRANSFER => true,
+        Kind::CHANGE | Kind::TRANSFER | Kind::DIAGNOSTICS => true,
         Kind::GET => Get::decode_body(&frame.body).is_ok_and(|get| get.key == PROBE_KEY),
         _ => false,
     }

@@ -103,6 +103,7 @@ impl Native {
             Kind::LOGIN | Kind::AUTH => self.begin_auth(client, frame),
             Kind::USAGE => self.begin_usage(client, frame),
             Kind::ACTIVITY => self.begin_activity(client, frame),
+            Kind::DIAGNOSTICS => self.begin_diagnostics(client, frame),
             Kind::QUOTA => self.begin_quota(client, frame),
             _ => self.admit(client, frame, now),
         };

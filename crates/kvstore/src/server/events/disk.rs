@@ -10,19 +10,16 @@ use crate::event::record::Record;
 
 pub(super) fn slow(write: Duration) -> Record {
     let ms = milliseconds(write);
-    event("disk-slow").field("write_ms", write).line(
-        "slow disk",
-        format!(
-            "a write took at least {ms} ms; this server will not lead until the disk is fast again"
-        ),
-    )
+    event("disk-slow")
+        .field("write_ms", write)
+        .line("slow disk", format!("a write took at least {ms} ms"))
 }
 
 pub(super) fn recovered(write: Duration) -> Record {
     let ms = milliseconds(write);
     event("disk-in-time")
         .field("write_ms", write)
-        .line("disk", format!("latency is back to normal: a write took {ms} ms"))
+        .line("disk", format!("a write took {ms} ms, less than the election timeout"))
 }
 
 pub(super) fn full(free_bytes: u64) -> Record {

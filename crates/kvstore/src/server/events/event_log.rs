@@ -1,5 +1,7 @@
 //! Where the parts of a server report what happens.
 
+use raft::node::Event::{DiskRecovered, DiskSlow};
+
 use super::{Event, EventSink, Logger, Record};
 
 /// The logger of a server, and the callback of the program that runs it. Clones share both.
@@ -16,7 +18,11 @@ impl EventLog {
 
     /// Logs an event that has a variant of [`Event`].
     pub(in crate::server) fn emit(&self, event: &Event) {
-        self.log(event.record());
+        // These two follow every write that crosses the election timeout. `meter/latency.rs` logs
+        // the state of the disk under their names.
+        if !matches!(event, Event::Raft { event: DiskSlow { .. } | DiskRecovered { .. }, .. }) {
+            self.log(event.record());
+        }
         (self.sink)(event);
     }
 

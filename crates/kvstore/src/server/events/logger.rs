@@ -8,6 +8,7 @@ use tokio::sync::broadcast;
 use tokio::time::sleep;
 
 use super::recent::RecentEvents;
+use super::redacted::RedactedEvents;
 use super::repeats::Repeats;
 use crate::clock;
 use crate::event::feed::LogFeed;
@@ -32,6 +33,7 @@ struct State {
     sink: Box<dyn Fn(&Record) + Send>,
     repeats: Repeats,
     recent: RecentEvents,
+    redacted: RedactedEvents,
     /// `None` once the server has stopped.
     subscribers: Option<broadcast::Sender<Arc<Record>>>,
 }
@@ -45,6 +47,7 @@ impl Logger {
             sink: Box::new(sink),
             repeats: Repeats::default(),
             recent: RecentEvents::default(),
+            redacted: RedactedEvents::default(),
             subscribers: Some(broadcast::Sender::new(BACKLOG_MAX)),
         })))
     }
@@ -95,6 +98,11 @@ impl Logger {
         self.state().recent.to_vec()
     }
 
+    /// The JSON lines of the recent events, without texts that may name keys or users.
+    pub(in crate::server) fn redacted_events(&self) -> Vec<String> {
+        self.state().redacted.to_vec()
+    }
+
     fn state(&self) -> MutexGuard<'_, State> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -106,6 +114,7 @@ impl State {
             (record.time, record.server) = (clock::now(), self.server.clone());
             (self.sink)(&record);
             self.recent.add(&record);
+            self.redacted.add(&record);
             if let Some(sender) = self.subscribers.as_ref().filter(|it| it.receiver_count() > 0) {
                 // The last subscriber may have left since the check.
                 let _ = sender.send(Arc::new(record));

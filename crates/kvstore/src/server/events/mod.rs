@@ -17,6 +17,7 @@ pub(super) mod members;
 mod node;
 pub(super) mod process;
 mod recent;
+mod redacted;
 mod repeats;
 mod replication;
 mod snapshot;

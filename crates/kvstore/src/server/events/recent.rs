@@ -25,7 +25,8 @@ fn rate_of(record: &Record) -> Option<Rate> {
         }
         "candidate" | "leader" | "follower" | "leader-gone" | "steps-down" | "hands-over"
         | "keeps-leading" | "writes-resumed" | "installed" | "truncated" | "members"
-        | "removed" | "recovered" | "stopping" => Some(Rate::Rare),
+        | "removed" | "recovered" | "stopping" | "disk-slow" | "disk-in-time" | "link-slow"
+        | "link-in-time" => Some(Rate::Rare),
         "asks" | "vote" | "answer" | "waits" | "lags" | "catches-up" | "caught-up"
         | "needs-snapshot" | "sending" | "sent" | "receiving" | "received" | "follower-silent"
         | "follower-back" => Some(Rate::Frequent),

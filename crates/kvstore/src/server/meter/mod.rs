@@ -1,6 +1,8 @@
 //! Measures the event loop: the latency of requests, stalls, and writes to the disk.
 
 mod delays;
+mod diagnostics;
+mod latency;
 mod report;
 pub(super) mod round_trips;
 
@@ -14,7 +16,7 @@ use self::delays::Delays;
 use crate::clock;
 use crate::config::NodeOptions;
 use crate::frontend::{Permits, ReplyTo};
-use crate::metrics::{Counters, RequestType};
+use crate::metrics::{Counters, DiagnosticSource, RequestType};
 use crate::service::{Effect, ErrorKind, Response, ServiceError};
 use crate::store::Revision;
 
@@ -31,6 +33,9 @@ pub(super) struct Meter {
     slow_apply: Duration,
     counters: Counters,
     delays: Delays,
+    disk: latency::Disk,
+    links: latency::Links,
+    diagnostics: Option<DiagnosticSource>,
     /// When the event loop should have made progress. `None` before its first turn.
     due_us: Option<u64>,
     /// The last leader that this server has known.
@@ -86,6 +91,7 @@ impl Meter {
     pub(super) fn on_log_write(&mut self, now: Duration, took: Duration) {
         let took_us = microseconds(took);
         self.counters.log_writes.record(took_us);
+        self.disk.on_write(took);
         if took_us >= DELAY_US_MIN {
             self.delays.disk.add(now, took);
         }

@@ -22,7 +22,8 @@ use crate::server::state::Server;
 use crate::service::member_number;
 
 impl Server {
-    pub(in crate::server) fn metrics(&self) -> ServerMetrics {
+    pub(in crate::server) fn metrics(&mut self) -> ServerMetrics {
+        let diagnostics = self.diagnostic_source();
         let store = self.local.store().map(|store| StoreMetrics {
             revision: store.revision().0,
             compacted: store.view().last_compaction().map(|it| it.0),
@@ -57,6 +58,7 @@ impl Server {
             changes: self.local.store().map(|it| it.change_counts().clone()).unwrap_or_default(),
             log_bytes_written: self.local.replica().map_or(0, |it| it.log_bytes_written()),
             round_trips: self.peers.connections.round_trips(),
+            latency: self.latency_report(),
             peers: self.peers.connections.traffic(),
             sending_snapshots_to: sending.iter().map(|it| it.to.id).collect(),
             receiving_snapshot_from: receiving.map(|(from, ..)| from.id),
@@ -76,6 +78,7 @@ impl Server {
             alarms: self.local.store().map(|it| it.alarms().clone()).unwrap_or_default(),
             client_connections: self.meter.clients.as_ref().map_or(0, Permits::taken),
             client_connections_max: self.meter.clients.as_ref().map_or(0, Permits::count_max),
+            diagnostics,
             certificates: expiries.map(|file| (file.used_as.name(), file.not_after)).collect(),
         }
     }

@@ -13,6 +13,7 @@ use crate::server::local::{LocalMember, Phase};
 use crate::server::state::Server;
 use crate::server::status::seen;
 use crate::service::{MemberOverview, MemberState, Overview, PeerReports};
+use crate::store::FeatureLevel;
 use crate::wire::response::{self, MemberKind, StatusReport};
 use crate::wire::server_report::{ENTRIES_MAX, ReportMessage, ServerReport, WARNINGS_MAX};
 
@@ -47,6 +48,7 @@ impl Server {
             is_auth_enabled: self.local.store().is_some_and(|store| store.auth().is_enabled()),
             log: self.local.node().map(last_entries).unwrap_or_default(),
             events: self.events.logger().recent_events(),
+            latency: Some(self.latency_report()),
         }
     }
 
@@ -57,10 +59,17 @@ impl Server {
             ReportMessage::ActivityRequest => self.on_activity_message(from, None),
             ReportMessage::Activity(report) => self.on_activity_message(from, Some(report)),
             ReportMessage::Report(report) => exchange.on_report(report),
+            ReportMessage::ReportWithLatency(mut report, latency) => {
+                Arc::make_mut(&mut report).latency = Some(latency);
+                exchange.on_report(report);
+            }
             ReportMessage::Request => {
                 if exchange.admit_response() {
                     let report = Arc::new(self.own_report(self.status_report()));
-                    let message = ReportMessage::Report(report);
+                    let message = match self.peers.decodes_latency(from) {
+                        true => ReportMessage::ReportWithLatency(report, self.latency_report()),
+                        false => ReportMessage::Report(report),
+                    };
                     self.peers.connections.send_report_message(from, &message);
                 }
             }
@@ -69,6 +78,14 @@ impl Server {
 }
 
 impl Peers {
+    /// A session has the level of its protocol version, also while the peer holds a lower one.
+    fn decodes_latency(&self, member: Member) -> bool {
+        self.connections.to_member(member).is_some_and(|connection| {
+            let open = connection.open.borrow();
+            open.as_ref().is_some_and(|open| open.session.level >= FeatureLevel::FENCES)
+        })
+    }
+
     fn peer_overview(
         &self,
         local: &LocalMember,

@@ -8,6 +8,7 @@ use crate::store::prefix_quota::{PrefixQuota, QuotaChange, QuotaStatus};
 use crate::wire::activity::{
     Activity, ActivityRequest, ClusterActivity, Holder, Load, Period, Row, SlowRequest,
 };
+use crate::wire::diagnostics::{DiagnosticReport, DiagnosticRequest};
 use crate::wire::frame::Message;
 use crate::wire::quota::{QuotaReport, QuotaRequest};
 
@@ -48,6 +49,10 @@ pub(super) fn add(golden: &mut Golden) {
     add(golden, "activity/request", ActivityRequest { timeout_ms: 1000 });
     let members = vec![("s1".to_owned(), Some(activity())), ("s2".to_owned(), None)];
     add(golden, "activity/report", ClusterActivity(members));
+    add(golden, "diagnostics/request", DiagnosticRequest { timeout_ms: 1000 });
+    let settings = vec![("a".to_owned(), Some("1".to_owned())), ("b".to_owned(), None)];
+    let (metrics, events) = ("m 1".to_owned(), vec!["{}".to_owned()]);
+    add(golden, "diagnostics/report", DiagnosticReport { settings, metrics, events });
     let remove = QuotaChange::Remove("a/".into());
     for (name, change) in [("list", None), ("set", Some(set_quota())), ("remove", Some(remove))] {
         add(golden, &format!("quota/{name}"), QuotaRequest { timeout_ms: 1000, change });

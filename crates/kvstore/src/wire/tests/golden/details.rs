@@ -6,6 +6,16 @@ use super::{Golden, encoded};
 use crate::store::FeatureLevel;
 use crate::wire::details::{DetailReport, Details, WriteRefusal};
 use crate::wire::frame::Message;
+use crate::wire::latency::{Latency, LatencyReport};
+
+pub(super) fn latency() -> LatencyReport {
+    LatencyReport {
+        sync: Some(Latency { recent_us: 300, slow_us: None }),
+        sync_pending_us: 7,
+        syncs_inline: true,
+        round_trips: vec![("s2".to_owned(), Latency { recent_us: 9, slow_us: Some(300) })],
+    }
+}
 
 fn report(refusal: WriteRefusal) -> DetailReport {
     DetailReport {
@@ -56,6 +66,7 @@ pub(super) fn add(golden: &mut Golden) {
         ("details/report/commit", DetailReport { build_commit, ..DetailReport::default() }),
         ("details/report/hold", DetailReport { level_hold, ..DetailReport::default() }),
         ("details/report/damage", damage_report()),
+        ("details/report/latency", DetailReport { latency: Some(latency()), ..damage_report() }),
     ] {
         let bytes = encoded(1, &report);
         golden.add_frame(name, &bytes, &report, |it| DetailReport::decode_body(&it.body));
@@ -69,11 +80,11 @@ fn a_report_may_have_later_fields_but_must_not_be_truncated() {
     for length in 0..body.len() {
         assert!(DetailReport::decode_body(&body.clone().freeze().slice(..length)).is_err());
     }
-    body.extend_from_slice(b"\0\0\0\0\0\0\0\0\0\0later");
+    body.extend_from_slice(b"\0\0\0\0\0\0\0\0\0\0\0later");
     assert_eq!(DetailReport::decode_body(&body.split().freeze()), Ok(report));
     named_report().encode_body(&mut body);
     assert!(DetailReport::decode_body(&body.clone().freeze().slice(..body.len() - 1)).is_err());
-    body.extend_from_slice(b"\x01\x01d\0\0\0\0\0\0\0\0later");
+    body.extend_from_slice(b"\x01\x01d\0\0\0\0\0\0\0\0\0later");
     let with_files = DetailReport { etcd_files: Some("d".to_owned()), ..named_report() };
     assert_eq!(DetailReport::decode_body(&body.freeze()), Ok(with_files));
 }

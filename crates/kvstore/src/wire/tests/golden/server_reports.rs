@@ -8,6 +8,7 @@ use raft::node::{Boot, Configuration, Incarnation, Index, Position, Term};
 
 use super::super::document::status_report;
 use super::clients::activity;
+use super::details::latency;
 use super::{Golden, every};
 use crate::wire::peer::Recipient;
 use crate::wire::server_report::{
@@ -24,6 +25,7 @@ fn report() -> ServerReport {
         is_auth_enabled: true,
         log: vec![Position { index: Index(41), term: Term(6) }],
         events: vec![RecentEvent { time_ms: 300, json: "{}".to_owned() }],
+        latency: None,
     }
 }
 
@@ -48,6 +50,8 @@ pub(super) fn add(golden: &mut Golden) {
         "report" ReportMessage::Report(_) => ReportMessage::Report(Arc::new(report())),
         "activity-request" ReportMessage::ActivityRequest => ReportMessage::ActivityRequest,
         "activity" ReportMessage::Activity(_) => ReportMessage::Activity(activity()),
+        "report-with-latency" ReportMessage::ReportWithLatency(..) =>
+            ReportMessage::ReportWithLatency(Arc::new(report()), latency()),
     }) {
         let (name, bytes) = (format!("server-report/{name}"), encoded(&message));
         golden.add_frame(name, &bytes, &(TO, message), server_report::decode);
