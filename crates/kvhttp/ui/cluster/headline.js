@@ -4,7 +4,7 @@ import { el, setAttributes, setText } from "../dom.js";
 import * as model from "./model.js";
 import { count, list } from "./words.js";
 
-/** @import { Cluster, Member } from "./types.js" */
+/** @import { Cluster, Finding, Member } from "./types.js" */
 
 /** @typedef {{tone: "ok" | "warn" | "danger" | "", title: string, detail: string}} Summary */
 
@@ -87,8 +87,19 @@ function withMajority(cluster, leads, side) {
   const rule = all === 1
     ? "A write is committed once the only voter has stored it."
     : `A new write is committed once it is stored on ${needed} of the ${all} voters.`;
-  const detail = [absences(cluster), are(apart, "partitioned from the leader"), ...deposed, rule];
-  return { tone: available < all ? "warn" : "ok", title, detail: detail.join(" ").trim() };
+  const slow = (cluster.slow ?? []).map(slowness);
+  const partitioned = are(apart, "partitioned from the leader");
+  const detail = [absences(cluster), partitioned, ...deposed, ...slow, rule].join(" ").trim();
+  return { tone: available < all || slow.length > 0 ? "warn" : "ok", title, detail };
+}
+
+/**
+ * Omits the measurements, because a screen reader announces every change of the headline.
+ * @param {Finding} finding
+ */
+function slowness({ server, kind }) {
+  if (server === null) return "All disks are slow.";
+  return `${server} has a slow ${kind === "slow_disk" ? "disk" : "link"}.`;
 }
 
 /**

@@ -1,5 +1,5 @@
-// The servers' warnings and snapshot transfers. They are below the table, so that no row moves
-// under the pointer when one appears.
+// The slow disks and links, and the servers' warnings and snapshot transfers. They are below the
+// table, so that no row moves under the pointer when one appears.
 
 import { el, keyedList, setAttributes, setText } from "../dom.js";
 import { isReporting } from "./model.js";
@@ -15,7 +15,12 @@ export function createNotes() {
   return {
     element,
     /** @param {Cluster} cluster */
-    update: ({ members }) => show([...members.flatMap(notesOf), ...warnings(members)]),
+    update({ members, slow = [] }) {
+      const findings = slow.map(({ server, kind, message }) => {
+        return { key: `${server} ${kind}`, text: message };
+      });
+      show([...findings, ...members.flatMap(notesOf), ...warnings(members)]);
+    },
   };
 }
 

@@ -147,6 +147,10 @@ const OTHERS = {
   removed: (it) => ["members", `${it.server} was removed from the cluster`],
   recovered: (it) =>
     it.term > 0 ? ["start", `${it.server} started with term ${it.term} on disk`] : undefined,
+  "disk-slow": (it) => ["warning", `The disk of ${it.server} became slow`],
+  "disk-in-time": (it) => ["log", `The disk of ${it.server} is fast again`],
+  "link-slow": (it) => ["warning", `The link from ${it.server} to ${it.follower} became slow`],
+  "link-in-time": (it) => ["log", `The link from ${it.server} to ${it.follower} is fast again`],
   stopping: (it) => ["stop", `${it.server} is shutting down`],
   warning: (it) => ["warning", `${it.server}: ${it.text}`],
   experiment: (it) => ["you", it.text],

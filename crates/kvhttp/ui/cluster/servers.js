@@ -14,7 +14,10 @@ import { count, duration, number } from "./words.js";
 
 /** @typedef {{cluster: Cluster, member: Member}} Row */
 
-/** @typedef {{title: string, text: (row: Row) => string}} Column */
+/**
+ * `slow` is the kind of finding that highlights a cell.
+ * @typedef {{title: string, text: (row: Row) => string, slow?: string}} Column
+ */
 
 const UNKNOWN = "–";
 
@@ -30,6 +33,8 @@ const COLUMNS = [
  * @type {Column[]}
  */
 const OPERATOR_COLUMNS = [
+  { title: "Sync", text: syncText, slow: "slow_disk" },
+  { title: "Round trip", text: roundTripText, slow: "slow_link" },
   { title: "Applied", text: ({ member: { report } }) => report ? number(report.applied) : UNKNOWN },
   {
     title: "Uptime",
@@ -91,7 +96,11 @@ function createRow({ member: { id } }, columns, createControls) {
     setText(role, name);
     setText(address, member.address);
     setAttributes(address, { title: member.address });
-    for (const { column, cell } of cells) setText(cell, column.text(row));
+    const findings = (cluster.slow ?? []).filter(({ server }) => (server ?? id) === id);
+    for (const { column, cell } of cells) {
+      setText(cell, column.text(row));
+      setAttributes(cell, { "data-slow": findings.some(({ kind }) => kind === column.slow) });
+    }
     controls?.update(row);
   };
   return { element, update };
@@ -103,6 +112,26 @@ function lagText({ cluster, member }) {
   const lag = leader && leader !== member ? model.lag(leader.report, member) : undefined;
   if (lag === undefined) return UNKNOWN;
   return lag === 0 ? "none" : count(lag, "entry", "entries");
+}
+
+/** @param {Row} row */
+function syncText({ member }) {
+  const latency = model.isReporting(member) ? member.report.latency : null;
+  return latency?.sync_hanging_us ? `> ${time(latency.sync_hanging_us)}` : time(latency?.sync_us);
+}
+
+/** @param {Row} row */
+function roundTripText({ cluster, member }) {
+  return time(model.leaderOf(cluster)?.report.latency?.round_trip_us[member.id]);
+}
+
+/**
+ * Counts in milliseconds, so that an idle cluster causes almost no repaints.
+ * @param {number | null | undefined} us
+ */
+function time(us) {
+  if (typeof us !== "number") return UNKNOWN;
+  return us < 1000 ? "< 1 ms" : duration(Math.round(us / 1000));
 }
 
 /** @param {Row} row */

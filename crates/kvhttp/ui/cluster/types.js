@@ -7,6 +7,7 @@
  * @property {number} time_ms
  * @property {Member[]} members
  * @property {RaftEvent[]} events
+ * @property {Finding[]} [slow] The demo has none, because its delays are deliberate.
  * @property {Demo} [demo]
  */
 
@@ -33,9 +34,19 @@
  * @property {number} uptime_ms
  * @property {string[]} warnings
  * @property {{from: string, bytes: number, done_bytes: number} | null} receiving
+ * @property {Latency | null} latency It is null for a member of an earlier release.
  * @property {Record<string, number>} matched
  * @property {Entry[]} log The end of the log.
  */
+
+/**
+ * @typedef {object} Latency
+ * @property {number | null} sync_us
+ * @property {number | null} sync_hanging_us
+ * @property {Record<string, number>} round_trip_us
+ */
+
+/** @typedef {{server: string | null, kind: string, message: string}} Finding */
 
 /** @typedef {{index: number, term: number, command?: string}} Entry */
 
