@@ -172,7 +172,6 @@ groups:
 
   - name: kvctl-latency
     rules:
-      # A leader steps down when one write takes an election timeout, by default 500 ms.
       - alert: KvctlSlowFsync
         expr: |
           histogram_quantile(
@@ -183,6 +182,39 @@ groups:
         annotations:
           summary: >-
             The p99 fsync latency of {{ $labels.instance }} is {{ $value | humanizeDuration }}.
+          runbook: docs/operating/OPERATIONS.md#slow-requests
+
+      # A sync enters the histogram only when it ends.
+      - alert: KvctlSyncHangs
+        expr: kvctl_wal_sync_pending_seconds{job=~"kvctl.*"} > 10
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: >-
+            A sync of {{ $labels.instance }} has been hanging for {{ $value | humanizeDuration }}.
+          runbook: docs/operating/MONITORING.md#slow-disks-and-links
+
+      # The leader measures round trips, and names itself if all of them are slow. The aggregation
+      # keeps the alert active when another server takes over the measurement.
+      - alert: KvctlSlowLink
+        expr: max by (job, member) (kvctl_member_slow{job=~"kvctl.*", cause="slow_link"}) == 1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: Round trips between {{ $labels.member }} and its peers are slow.
+          runbook: docs/operating/MONITORING.md#slow-disks-and-links
+
+      - alert: KvctlSlowRequests
+        expr: |
+          histogram_quantile(
+            0.99, rate(kvctl_request_duration_seconds_bucket{job=~"kvctl.*", type!="admin"}[5m])
+          ) > 0.5
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: >-
+            The p99 latency of {{ $labels.type }} requests at {{ $labels.instance }} is
+            {{ $value | humanizeDuration }}.
           runbook: docs/operating/OPERATIONS.md#slow-requests
 
       - alert: KvctlEventLoopStalls

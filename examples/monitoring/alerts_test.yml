@@ -279,6 +279,76 @@ tests:
               summary: The p99 fsync latency of a is 160ms.
               runbook: docs/operating/OPERATIONS.md#slow-requests
 
+  - name: a sync that hangs is reported, but one that has ended is not
+    interval: 1m
+    input_series:
+      - {series: 'kvctl_wal_sync_pending_seconds{job="kvctl", instance="a"}', values: 0 0 30 90}
+      - {series: 'kvctl_wal_sync_pending_seconds{job="kvctl", instance="b"}', values: 0 0 30 0}
+    alert_rule_test:
+      - alertname: KvctlSyncHangs
+        eval_time: 3m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: kvctl, instance: a}
+            exp_annotations:
+              summary: A sync of a has been hanging for 1m 30s.
+              runbook: docs/operating/MONITORING.md#slow-disks-and-links
+
+  - name: a slow link is reported across a change of the leader, but a short one or a disk is not
+    interval: 1m
+    input_series:
+      - series: 'kvctl_member_slow{job="kvctl", instance="a", member="s3", cause="slow_link"}'
+        values: 1x3 stale
+      - series: 'kvctl_member_slow{job="kvctl", instance="b", member="s3", cause="slow_link"}'
+        values: _x4 1x3
+      - series: 'kvctl_member_slow{job="kvctl", instance="b", member="s2", cause="slow_link"}'
+        values: 0x4 1x2
+      - series: 'kvctl_member_slow{job="kvctl", instance="a", member="s1", cause="slow_disk"}'
+        values: 1x7
+    alert_rule_test:
+      - alertname: KvctlSlowLink
+        eval_time: 7m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: kvctl, member: s3}
+            exp_annotations:
+              summary: Round trips between s3 and its peers are slow.
+              runbook: docs/operating/MONITORING.md#slow-disks-and-links
+
+  - name: requests are slow if 2 % take long, but not if 0.5 % or only administrative ones do
+    interval: 1m
+    input_series:
+      - series: >-
+          kvctl_request_duration_seconds_bucket{job="kvctl",instance="a",type="write",le="0.256"}
+        values: 0+980x15
+      - series: >-
+          kvctl_request_duration_seconds_bucket{job="kvctl",instance="a",type="write",le="1.024"}
+        values: 0+1000x15
+      - series: >-
+          kvctl_request_duration_seconds_bucket{job="kvctl",instance="a",type="write",le="+Inf"}
+        values: 0+1000x15
+      - series: >-
+          kvctl_request_duration_seconds_bucket{job="kvctl",instance="a",type="read",le="0.256"}
+        values: 0+995x15
+      - series: >-
+          kvctl_request_duration_seconds_bucket{job="kvctl",instance="a",type="read",le="1.024"}
+        values: 0+1000x15
+      - series: >-
+          kvctl_request_duration_seconds_bucket{job="kvctl",instance="a",type="read",le="+Inf"}
+        values: 0+1000x15
+      - series: >-
+          kvctl_request_duration_seconds_bucket{job="kvctl",instance="a",type="admin",le="1.024"}
+        values: 0+0x15
+      - series: >-
+          kvctl_request_duration_seconds_bucket{job="kvctl",instance="a",type="admin",le="+Inf"}
+        values: 0+10x15
+    alert_rule_test:
+      - alertname: KvctlSlowRequests
+        eval_time: 15m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: kvctl, instance: a, type: write}
+            exp_annotations:
+              summary: The p99 latency of write requests at a is 640ms.
+              runbook: docs/operating/OPERATIONS.md#slow-requests
+
   - name: repeated stalls are reported, but a single long one is not
     interval: 1m
     input_series:
