@@ -35,13 +35,13 @@ test("the page shows sync times and round trips, and names a slow link", async (
   await eventually(() => cluster.kvctl("leader", "transfer", "s1").then(() => true));
   await view.says(/^s1 leads/);
   for (const id of cluster.ids) await cell(id, "Sync").getByText(/\d ms$/).waitFor();
-  await cell("s2", "Round trip").getByText(/\d ms$/).waitFor();
+  await cell("s2", "RTT").getByText(/\d ms$/).waitFor();
 
   link.delayMs = 200;
   await view.servers.getByText("s3 has a slow link to the leader s1 (round trips take").waitFor();
   await page.getByRole("status").getByText("s3 has a slow link.").waitFor();
   await view.sentence("The link from s1 to s3 became slow").waitFor();
-  assert.equal(await cell("s3", "Round trip").getAttribute("data-slow"), "");
+  assert.equal(await cell("s3", "RTT").getAttribute("data-slow"), "");
   assert.equal(await cell("s3", "Sync").getAttribute("data-slow"), null);
 
   link.delayMs = 0;

@@ -4,9 +4,13 @@
 //! Each server decides whether its own measurements are slow (`server/meter/latency.rs`). This
 //! module only assigns the fault, because a round trip has two ends.
 
+use std::cmp::Reverse;
 use std::time::Duration;
 
 use crate::wire::latency::{Latency, LatencyReport};
+
+/// Disks are slow together only if the slowest takes at most this many times as long as any other.
+const DISK_SPREAD_MAX: u32 = 4;
 
 /// A slow disk or link.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -46,17 +50,7 @@ pub type MemberLatency<'a> = (&'a str, Option<&'a LatencyReport>);
 #[must_use]
 pub fn diagnose(members: &[MemberLatency<'_>]) -> Vec<Finding> {
     let reports = || members.iter().filter_map(|(id, report)| Some((*id, (*report)?)));
-    let disks = Vec::from_iter(reports().filter_map(|(id, it)| Some((id, slow_disk(it)?))));
-    let mut findings = Vec::new();
-    if disks.len() > 1 && disks.len() == members.len() {
-        let each = Vec::from_iter(disks.iter().map(|(id, text)| format!("{id}: {text}")));
-        let message = format!("all disks are slow ({})", each.join(", "));
-        findings.push(Finding { server: None, cause: Cause::Disk, message });
-    } else {
-        let finding =
-            |(id, text): &(&str, String)| of(id, Cause::Disk, format!("has a slow disk ({text})"));
-        findings.extend(disks.iter().map(finding));
-    }
+    let mut findings = slow_disks(members);
     // A server that waits for its disk handles heartbeats late, whatever its links are like.
     let is_blocked =
         |id: &str| reports().any(|it| it.0 == id && it.1.syncs_inline && slow_disk(it.1).is_some());
@@ -65,6 +59,24 @@ pub fn diagnose(members: &[MemberLatency<'_>]) -> Vec<Finding> {
         findings.extend(slow_links(leader, &links));
     }
     findings
+}
+
+/// Lists the slowest disk first, so that a brief delay of the others does not hide it.
+fn slow_disks(members: &[MemberLatency<'_>]) -> Vec<Finding> {
+    let mut disks = Vec::from_iter(members.iter().filter_map(|&(id, report)| {
+        let time = report?.hang().unwrap_or(report?.sync.unwrap_or_default().recent());
+        Some((id, time, slow_disk(report?)?))
+    }));
+    let slowest = disks.iter().map(|(_, time, _)| *time).max().unwrap_or_default();
+    let are_alike = disks.iter().all(|(_, time, _)| *time >= slowest / DISK_SPREAD_MAX);
+    if are_alike && disks.len() > 1 && disks.len() == members.len() {
+        let each = Vec::from_iter(disks.iter().map(|(id, _, text)| format!("{id}: {text}")));
+        let message = format!("all disks are slow ({})", each.join(", "));
+        return vec![Finding { server: None, cause: Cause::Disk, message }];
+    }
+    disks.sort_by_key(|(_, time, _)| Reverse(*time));
+    let finding = |(id, _, text)| of(id, Cause::Disk, format!("has a slow disk ({text})"));
+    disks.into_iter().map(finding).collect()
 }
 
 fn slow_disk(report: &LatencyReport) -> Option<String> {
@@ -96,7 +108,7 @@ fn slow_times(latency: Latency) -> Option<String> {
     let (slow, recent) = (Duration::from_micros(latency.slow_us?), latency.recent());
     Some(match recent >= slow / 2 {
         true => format!("take {}", format_time(recent)),
-        false => format!("recently took up to {}", format_time(slow)),
+        false => format!("recently took {}", format_time(slow)),
     })
 }
 
@@ -161,6 +173,8 @@ mod tests {
         assert!(matches!(&messages(&reports)[..], [it] if it.starts_with("all disks are slow (")));
         let each = ["s1", "s2"].map(|id| format!("{id} has a slow disk (syncs take 300 ms)"));
         assert_eq!(messages(&reports[..2]), each);
+        let unequal = messages(&cluster([100, 100, 900], &[1, 1]));
+        assert_eq!(unequal[0], "s3 has a slow disk (syncs take 900 ms)");
     }
 
     #[test]
@@ -181,7 +195,7 @@ mod tests {
         reports[2].sync = Some(Latency { recent_us: 1000, slow_us: Some(1_500_000) });
         let expected = [
             "s2 has a slow disk (a sync has been hanging for 7.0 s)",
-            "s3 has a slow disk (syncs recently took up to 1.5 s)",
+            "s3 has a slow disk (syncs recently took 1.5 s)",
         ];
         assert_eq!(messages(&reports), expected);
     }

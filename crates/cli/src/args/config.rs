@@ -17,8 +17,8 @@ Examples:
   kvctl config check kv.toml
   kvctl config show --id s1
 
-Without --running, these commands read files only and need no server. For the keys of the file, see
-`kvctl help config`."
+Without --running, these commands read files only and need no server. For the keys of the file,
+see `kvctl help config`."
 )]
 pub(crate) struct ConfigArgs {
     #[command(subcommand)]

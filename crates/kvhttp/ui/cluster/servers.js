@@ -34,7 +34,7 @@ const COLUMNS = [
  */
 const OPERATOR_COLUMNS = [
   { title: "Sync", text: syncText, slow: "slow_disk" },
-  { title: "Round trip", text: roundTripText, slow: "slow_link" },
+  { title: "RTT", text: roundTripText, slow: "slow_link" },
   { title: "Applied", text: ({ member: { report } }) => report ? number(report.applied) : UNKNOWN },
   {
     title: "Uptime",

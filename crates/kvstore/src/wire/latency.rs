@@ -31,7 +31,7 @@ pub struct LatencyReport {
 pub struct Latency {
     /// The median of the latest measurements.
     pub recent_us: u64,
-    /// While the disk or link counts as slow, the latest measurement that keeps it so.
+    /// While the disk or link counts as slow, the latest measurement above the threshold.
     pub slow_us: Option<u64>,
 }
 

@@ -64,7 +64,8 @@ impl Samples {
     }
 }
 
-/// While a disk or link is slow: when it was last above half its threshold, and its level then.
+/// While a disk or link is slow: when it was last above half its threshold, and its last level
+/// above the whole threshold.
 #[derive(Debug, Default)]
 struct Verdict(Option<(Duration, Duration)>);
 
@@ -77,9 +78,12 @@ enum Change {
 impl Verdict {
     fn update(&mut self, now: Duration, level: Duration, threshold: Duration) -> Option<Change> {
         let was_slow = self.0.is_some();
-        if level >= if was_slow { threshold / 2 } else { threshold } {
+        if level >= threshold {
             self.0 = Some((now, level));
             return (!was_slow).then_some(Change::Slow);
+        }
+        if let Some((at, _)) = self.0.as_mut().filter(|_| level >= threshold / 2) {
+            *at = now;
         }
         self.0.take_if(|(at, _)| now >= *at + RECOVERY_TIME).map(|_| Change::Recovered)
     }
