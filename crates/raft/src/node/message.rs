@@ -171,7 +171,7 @@ pub enum Message {
         /// The start that was at its address.
         nonce: u64,
     },
-    /// "I am fit to lead, and have this priority." A follower repeats it in each heartbeat interval.
+    /// "I am fit to lead, and have this priority." A follower repeats it like a heartbeat.
     Priority {
         /// The priority, which is above zero.
         priority: u8,

@@ -86,8 +86,8 @@ pub enum Event {
         /// Why.
         blocker: CampaignBlocker,
     },
-    /// A write waits for the disk, or has waited, for an election timeout or longer. This server lets
-    /// others lead until one completes in time.
+    /// A write waits for the disk, or has waited, for an election timeout or longer. This server
+    /// lets others lead until one completes in time.
     DiskSlow {
         /// For how many ticks.
         ticks: u32,
