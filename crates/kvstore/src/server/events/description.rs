@@ -7,7 +7,7 @@ use raft::node::NodeId;
 use crate::event::record::{Level, Record};
 
 /// The names of all values of `Event`. The log also has newer events, which are only records.
-pub const EVENT_NAMES: [&str; 53] = [
+pub const EVENT_NAMES: [&str; 54] = [
     "admitted",
     "answer",
     "asks",
@@ -22,6 +22,7 @@ pub const EVENT_NAMES: [&str; 53] = [
     "feature-level",
     "follower",
     "founded",
+    "transfer-planned",
     "hands-over",
     "ignored",
     "installed",
