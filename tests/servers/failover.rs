@@ -142,3 +142,22 @@ fn a_server_that_was_started_alone_does_not_say_that_there_is_nothing() {
         (read.code == Some(0) && read.stdout.trim() == "yes").then_some(())
     });
 }
+
+#[test]
+fn the_leadership_moves_to_the_server_with_the_highest_priority() {
+    let extra = verify::cluster::PRODUCT_TIMING.to_owned();
+    let mut cluster =
+        Cluster::with(KVCTL, &verify::cluster::Settings { extra, ..Default::default() });
+    let file = std::fs::read_to_string(cluster.config()).expect("the file exists");
+    let file = file.replace("id = \"s3\"\n", "id = \"s3\"\npriority = 5\n");
+    std::fs::write(cluster.config(), file).expect("the file is writable");
+    cluster.start_all();
+    if cluster.leader() == "s3" {
+        cluster.transfer_leadership("s1");
+    }
+    eventually("a transfer to s3", 4 * LIMIT, || {
+        let mut lines = cluster.servers().iter().flat_map(|server| server.events().lines());
+        lines.any(|line| line.contains("to s3, which has a higher priority")).then_some(())
+    });
+    eventually("s3 to lead", 4 * LIMIT, || (cluster.leader() == "s3").then_some(()));
+}

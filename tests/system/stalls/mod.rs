@@ -4,6 +4,7 @@
 //! Tests that need root or a tool that is not there are shown as ignored, with the reason.
 
 mod leases;
+mod slow_disks;
 
 use std::process::{Child, Command, Stdio};
 use std::thread;
@@ -42,6 +43,8 @@ pub(crate) fn trials() -> Vec<Trial> {
             hung_disk("thread")
         }),
         trial("stalls::a_slow_disk_moves_the_log_to_its_thread_by_default", trace, slow_disk),
+        trial("stalls::a_follower_whose_disk_hangs_serves", trace, slow_disks::hung_follower),
+        trial("stalls::slow_disks_keep_and_elect_a_leader", trace, slow_disks::all_slow),
         trial("stalls::a_leader_whose_disk_fails_stops_loudly", trace, failed_disk),
         trial("stalls::a_leader_whose_disk_is_full_makes_way", mount, full_disk),
         trial("stalls::no_lease_ends_early_under_new_leaders", None, leases::new_leaders),
@@ -130,8 +133,6 @@ fn hung_disk(disk: &str) {
     // The election must not wait until the disk responds again.
     wait_for_another(&cluster, &leader, term, STALL);
     register.wait_for_write();
-    // In line, it comes back, and the first thing that it does is to stop leading. With a thread it
-    // has done so long before.
     cluster.server(&leader).events().wait_for_event("disk-slow", LIMIT);
     let why = cluster.server(&leader).events().wait_for("the end of its term", LIMIT, |event| {
         event["event"] == "steps-down" && event["term"].as_u64() >= Some(term)
