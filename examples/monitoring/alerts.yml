@@ -105,6 +105,15 @@ groups:
           summary: "The data of {{ $labels.instance }} differs from that of other members."
           runbook: docs/operating/OPERATIONS.md#data-mismatch
 
+      # Both clusters may accept writes. Only the servers that reach the other one report it.
+      - alert: KvctlOtherCluster
+        expr: max by (job) (kvctl_other_cluster{job=~"kvctl.*"}) == 1
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: Another cluster with the same name as {{ $labels.job }} is running.
+          runbook: docs/operating/OPERATIONS.md#two-clusters-with-the-same-name
+
       # A server repairs a value from its peers, so damage that lasts needs an operator.
       - alert: KvctlValueDamaged
         expr: kvctl_value_damaged{job=~"kvctl.*"} > 0

@@ -279,6 +279,21 @@ tests:
               summary: The p99 fsync latency of a is 160ms.
               runbook: docs/operating/OPERATIONS.md#slow-requests
 
+  - name: one server that sees another cluster is enough, but a short contact is not
+    interval: 1m
+    input_series:
+      - {series: 'kvctl_other_cluster{job="kvctl", instance="a"}', values: 0 1 1}
+      - {series: 'kvctl_other_cluster{job="kvctl", instance="b"}', values: 0 0 0}
+      - {series: 'kvctl_other_cluster{job="kvctl-test", instance="c"}', values: 0 0 1}
+    alert_rule_test:
+      - alertname: KvctlOtherCluster
+        eval_time: 2m
+        exp_alerts:
+          - exp_labels: {severity: critical, job: kvctl}
+            exp_annotations:
+              summary: Another cluster with the same name as kvctl is running.
+              runbook: docs/operating/OPERATIONS.md#two-clusters-with-the-same-name
+
   - name: a sync that hangs is reported, but one that has ended is not
     interval: 1m
     input_series:

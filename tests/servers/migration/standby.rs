@@ -141,6 +141,10 @@ fn fail_over_and_return(ca: Option<Ca>) {
             eventually(path, LIMIT, || passes_probe(host, path));
         }
         assert_ne!(sites.warns(host), Some(false));
+        let health = sites.kvctl(host, "health --wait=50s");
+        assert!(health.contains("warning: another cluster with the same name"), "{health}");
+        let bundle = sites.kvctl(host, "support-bundle -");
+        assert!(bundle.contains("\"kvctl_other_cluster 1\""), "{bundle}");
     }
     assert!(!new.has_logged("cluster ID mismatch"), "scripts would delete the data of s4");
 

@@ -18,7 +18,7 @@ Examples:
   kvctl health --strict                 # also fail for a slow disk or link
 
 Prints one line, and exits with code 0 if the cluster is healthy, 16 if it is degraded, or 17 if
-it is unavailable. A slow disk or link is a warning, which changes the exit code only with --strict.
+it is unavailable. A warning, such as a slow disk, changes the exit code only with --strict.
 
 Guide: kvctl help health")]
 pub(crate) struct HealthArgs {

@@ -168,6 +168,8 @@ fn value_files(out: &mut Families<'_>, usage: &ValueUsage) -> fmt::Result {
 }
 
 fn network(out: &mut Families<'_>, metrics: &ServerMetrics) -> fmt::Result {
+    let help = "Whether this server is in contact with another cluster of the same name.";
+    out.one("kvctl_other_cluster", help, Sample::flag(metrics.sees_other_cluster))?;
     let connections = Gauge(metrics.client_connections.into());
     out.one("kvctl_client_connections", "Open client connections.", connections)?;
     let limit = Gauge(metrics.client_connections_max.into());

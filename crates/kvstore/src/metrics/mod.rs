@@ -72,6 +72,8 @@ pub struct ServerMetrics {
     pub compared_index: u64,
     /// Whether its data differed then, and did not have the majority.
     pub has_mismatch: bool,
+    /// Whether it is in contact with another cluster that has the same name.
+    pub sees_other_cluster: bool,
     /// The alarms that are raised.
     pub alarms: crate::store::Alarms,
     /// The number of open client connections.

@@ -47,6 +47,7 @@ impl Server {
             purge_step: purge.map(|purge| step_name(purge.step).to_owned()),
             purge_bytes_left: purge.map_or(0, |purge| purge.stale_bytes),
             latency: Some(self.latency_report()),
+            sees_other_cluster: self.other_cluster().is_some(),
         }
     }
 }

@@ -94,6 +94,10 @@ pub struct DetailReport {
     /// The latency of its disk and links. The report of release 0.1.2 ends before this field.
     #[serde(skip)]
     pub latency: Option<LatencyReport>,
+    /// Whether it is in contact with another cluster that has the same name. A report may end
+    /// before this field.
+    #[serde(skip)]
+    pub sees_other_cluster: bool,
 }
 
 impl DetailReport {
@@ -158,6 +162,7 @@ impl Message for DetailReport {
             append_optional(out, &self.purge_step),
             append_optional(out, &self.purge_bytes_left),
             append_optional(out, &self.latency),
+            append_optional(out, &self.sees_other_cluster),
         ];
         out.truncate(ends.into_iter().flatten().max().unwrap_or(required_end));
     }
@@ -177,6 +182,7 @@ impl Message for DetailReport {
             purge_step: take_optional(&mut rest)?,
             purge_bytes_left: take_optional(&mut rest)?,
             latency: take_optional(&mut rest)?,
+            sees_other_cluster: take_optional(&mut rest)?,
             ..report
         })
     }

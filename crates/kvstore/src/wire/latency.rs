@@ -1,4 +1,4 @@
-//! The recent latency of a server's disk and links. `diagnosis.rs` decides which member is at fault.
+//! The recent latency of a server's disk and links, from which `diagnosis.rs` assigns the fault.
 
 use std::time::Duration;
 

@@ -29,6 +29,7 @@ pub(super) enum ProblemKind {
     Mismatch,
     Disconnected,
     Behind,
+    OtherCluster,
     Slow(Cause),
 }
 
@@ -54,6 +55,7 @@ impl ProblemKind {
             ProblemKind::Mismatch => "mismatch",
             ProblemKind::Disconnected => "disconnected",
             ProblemKind::Behind => "behind",
+            ProblemKind::OtherCluster => "other_cluster",
             ProblemKind::Slow(cause) => cause.name(),
         }
     }
@@ -87,7 +89,19 @@ pub(super) fn warnings(servers: &[ServerDetails]) -> Vec<Problem> {
         kind: ProblemKind::Slow(cause),
         message,
     };
-    findings(servers).into_iter().map(warning).collect()
+    other_cluster(servers).into_iter().chain(findings(servers).into_iter().map(warning)).collect()
+}
+
+/// The other cluster may be a harmless copy, and only an operator knows which one is obsolete.
+fn other_cluster(servers: &[ServerDetails]) -> Option<Problem> {
+    let seeing = servers.iter().filter(|it| it.details().is_some_and(|it| it.sees_other_cluster));
+    let names =
+        Some(Vec::from_iter(seeing.map(ServerDetails::name))).filter(|it| !it.is_empty())?;
+    let message = format!(
+        "another cluster with the same name is running, and both may accept writes (seen by {})",
+        names.join(", ")
+    );
+    Some(Problem::of_cluster(ProblemKind::OtherCluster, message))
 }
 
 /// The problems of a cluster in which no server that responded claims to lead.

@@ -75,6 +75,7 @@ impl Server {
             has_prefix_quotas: !quotas.is_empty(),
             compared_index: self.local.comparison().map_or(0, |it| it.compared_index()),
             has_mismatch: self.local.node().is_some_and(|node| node.is_quarantined()),
+            sees_other_cluster: self.other_cluster().is_some(),
             alarms: self.local.store().map(|it| it.alarms().clone()).unwrap_or_default(),
             client_connections: self.meter.clients.as_ref().map_or(0, Permits::taken),
             client_connections_max: self.meter.clients.as_ref().map_or(0, Permits::count_max),

@@ -67,6 +67,10 @@ pub(super) fn add(golden: &mut Golden) {
         ("details/report/hold", DetailReport { level_hold, ..DetailReport::default() }),
         ("details/report/damage", damage_report()),
         ("details/report/latency", DetailReport { latency: Some(latency()), ..damage_report() }),
+        (
+            "details/report/other-cluster",
+            DetailReport { sees_other_cluster: true, ..damage_report() },
+        ),
     ] {
         let bytes = encoded(1, &report);
         golden.add_frame(name, &bytes, &report, |it| DetailReport::decode_body(&it.body));
@@ -80,11 +84,11 @@ fn a_report_may_have_later_fields_but_must_not_be_truncated() {
     for length in 0..body.len() {
         assert!(DetailReport::decode_body(&body.clone().freeze().slice(..length)).is_err());
     }
-    body.extend_from_slice(b"\0\0\0\0\0\0\0\0\0\0\0later");
+    body.extend_from_slice(b"\0\0\0\0\0\0\0\0\0\0\0\0later");
     assert_eq!(DetailReport::decode_body(&body.split().freeze()), Ok(report));
     named_report().encode_body(&mut body);
     assert!(DetailReport::decode_body(&body.clone().freeze().slice(..body.len() - 1)).is_err());
-    body.extend_from_slice(b"\x01\x01d\0\0\0\0\0\0\0\0\0later");
+    body.extend_from_slice(b"\x01\x01d\0\0\0\0\0\0\0\0\0\0later");
     let with_files = DetailReport { etcd_files: Some("d".to_owned()), ..named_report() };
     assert_eq!(DetailReport::decode_body(&body.freeze()), Ok(with_files));
 }
