@@ -3,6 +3,7 @@
 //!
 //! Tests that need root or a tool that is not there are shown as ignored, with the reason.
 
+mod diagnosis;
 mod leases;
 mod slow_disks;
 
@@ -45,6 +46,11 @@ pub(crate) fn trials() -> Vec<Trial> {
         trial("stalls::a_slow_disk_moves_the_log_to_its_thread_by_default", trace, slow_disk),
         trial("stalls::a_follower_whose_disk_hangs_serves", trace, slow_disks::hung_follower),
         trial("stalls::slow_disks_keep_and_elect_a_leader", trace, slow_disks::all_slow),
+        trial(
+            "stalls::a_slow_disk_is_named_and_logged_once",
+            trace,
+            diagnosis::slow_and_hanging_disk,
+        ),
         trial("stalls::a_leader_whose_disk_fails_stops_loudly", trace, failed_disk),
         trial("stalls::a_leader_whose_disk_is_full_makes_way", mount, full_disk),
         trial("stalls::no_lease_ends_early_under_new_leaders", None, leases::new_leaders),
