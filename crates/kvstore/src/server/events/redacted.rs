@@ -3,7 +3,7 @@
 
 use std::collections::VecDeque;
 
-use super::EVENT_NAMES;
+use super::description::EVENT_NAMES;
 use crate::event::field::Field;
 use crate::event::record::Record;
 use crate::wire::diagnostics::EVENTS_MAX;
