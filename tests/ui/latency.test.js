@@ -32,7 +32,11 @@ test("the page shows sync times and round trips, and names a slow link", async (
   const page = await openPage(t, cluster.url);
   const view = new ClusterView(page);
   const cell = (id, title) => view.server(id).locator(`[data-title="${title}"]`);
-  await eventually(() => cluster.kvctl("leader", "transfer", "s1").then(() => true));
+  await eventually(async () => {
+    const { leader } = await (await fetch(`${cluster.url}v1/status`)).json();
+    if (leader !== "s1") await cluster.kvctl("leader", "transfer", "s1");
+    return leader === "s1";
+  }, "s1 to lead");
   await view.says(/^s1 leads/);
   for (const id of cluster.ids) await cell(id, "Sync").getByText(/\d ms$/).waitFor();
   await cell("s2", "RTT").getByText(/\d ms$/).waitFor();
