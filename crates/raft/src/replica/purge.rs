@@ -45,6 +45,9 @@ pub enum PurgeStep {
 pub(super) struct Purge {
     /// A request is served by the next run, because the current one may have passed its data.
     is_requested: bool,
+    /// The commit index at the latest request. Entries that still wait for the disk would be written
+    /// to the next segment and survive the purge, so it begins only when this index is durable.
+    committed: Index,
     run: Option<Run>,
 }
 
@@ -89,14 +92,15 @@ impl<M: StateMachine> Replica<M> {
     /// only the current state and later entries. It needs [`enable_reclaim`](Self::enable_reclaim).
     #[doc(hidden)]
     pub fn purge(&mut self) {
-        self.snapshots.purge.is_requested = true;
+        let purge = &mut self.snapshots.purge;
+        (purge.is_requested, purge.committed) = (true, self.node.commit());
     }
 
     /// The progress of the purge, until all requested ones have finished.
     #[doc(hidden)]
     #[must_use]
     pub fn purge_status(&self) -> Option<PurgeStatus> {
-        let Purge { is_requested, run } = &self.snapshots.purge;
+        let Purge { is_requested, run, .. } = &self.snapshots.purge;
         let step = run.map(|run| self.step_of(run));
         let step = step.or(is_requested.then_some(PurgeStep::Starting))?;
         Some(PurgeStatus { step, stale_bytes: self.snapshots.store.attachments().stale_bytes() })
@@ -148,13 +152,15 @@ impl<M: StateMachine> Replica<M> {
     fn begin_purge(&mut self) {
         let snapshots = &mut self.snapshots;
         let has_space = snapshots.space.has_space() && !self.node.is_nearly_full();
-        if !snapshots.purge.is_requested || !has_space || self.machine.is_none() {
+        let is_due =
+            snapshots.purge.is_requested && snapshots.purge.committed <= self.node.durable();
+        if !is_due || !has_space || self.machine.is_none() {
             return;
         }
         let Some(first_segment) = self.log.seal_segment() else { return };
         let last_sealed = self.node.last().index;
         let run = Run { first_segment, last_sealed, ..Run::default() };
-        snapshots.purge = Purge { is_requested: false, run: Some(run) };
+        (snapshots.purge.is_requested, snapshots.purge.run) = (false, Some(run));
         snapshots.store.attachments().request_purge();
         snapshots.reclaim.iter_mut().for_each(|reclaim| reclaim.end_backoff());
     }

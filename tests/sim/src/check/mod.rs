@@ -37,7 +37,7 @@ use std::fmt;
 use model::Mismatch;
 
 /// The names of all invariants.
-pub const INVARIANTS: [&str; 116] = [
+pub const INVARIANTS: [&str; 117] = [
     "a checkpoint keeps the TTL",
     "a command has the model's verdict",
     "a contender gets its lock",
@@ -137,6 +137,7 @@ pub const INVARIANTS: [&str; 116] = [
     crate::slow_disks::NO_DELAY,
     crate::slow_disks::NO_FLAPPING,
     crate::slow_disks::PREFERRED_LEADS,
+    crate::slow_disks::PURGED,
     crate::slow_disks::SLOW_CLUSTER_SERVES,
     "service",
     "state machine safety",

@@ -15,7 +15,7 @@ use raft::node::{
     Config, Configuration, Event, Incarnation, Index, Member, Node, NodeId, ReadId, RoleName, Term,
     TransferReason, Voter,
 };
-use raft::replica::{Completion, Replica, Token};
+use raft::replica::{Completion, ReclaimOptions, Replica, Token};
 use raft::storage::{DataDir, LogIo, LogOptions, Preallocation};
 use wal::sim_disk::{Random, SimDisk};
 
@@ -60,6 +60,10 @@ fn log_options() -> LogOptions {
 
 fn open(disk: &SimDisk, id: NodeId) -> DataDir {
     DataDir::open(disk.disk(), id, "sim", || Incarnation(1)).expect("the directory is intact")
+}
+
+fn value_at(tick: u64) -> String {
+    format!("written in tick {tick}.")
 }
 
 fn member(server: usize) -> Member {
@@ -135,7 +139,12 @@ impl Cluster {
         let loaded = loaded.map_err(|it| Broken::new("a sound disk starts", it.to_string()))?;
         let mut config = Config::new(member(server), data_dir.identity().boot);
         config.snapshot_every_bytes = 2000;
-        let replica = Replica::new(config, loaded, self.rng.draw()).expect("it starts");
+        let mut replica = Replica::new(config, loaded, self.rng.draw()).expect("it starts");
+        replica.enable_reclaim(ReclaimOptions {
+            interval_ticks: 5,
+            freed_bytes_min: 2000,
+            seed: 0,
+        });
         let clock = Arc::clone(&self.clock);
         let clock = move || TICK * u32::try_from(clock.load(Relaxed)).expect("a run is short");
         self.servers[server].process =
@@ -163,6 +172,21 @@ impl Cluster {
         leaders.map(|(server, node)| (server, node.term())).max_by_key(|(_, term)| *term)
     }
 
+    pub(super) fn purge(&mut self, server: usize) {
+        self.servers[server].process.iter_mut().for_each(|(it, _)| it.replica_mut().purge());
+    }
+
+    pub(super) fn is_purging(&self, server: usize) -> bool {
+        self.servers[server].process.iter().any(|(it, _)| it.replica().purge_status().is_some())
+    }
+
+    /// Whether a file of this server contains the value that was written in this tick.
+    pub(super) fn has_on_disk(&self, server: usize, tick: u64) -> bool {
+        let (disk, value) = (&self.servers[server].disk, value_at(tick));
+        let contains = |bytes: Vec<u8>| bytes.windows(value.len()).any(|it| it == value.as_bytes());
+        disk.files().iter().filter_map(|file| disk.contents(file)).any(contains)
+    }
+
     pub(super) fn read(&mut self, server: usize) {
         self.servers[server].inbox.push(Input::Read(ReadId(self.links.now)));
     }
@@ -174,7 +198,8 @@ impl Cluster {
         let now = self.now();
         self.clock.store(now, Relaxed);
         if let Some((leader, _)) = self.leader().filter(|_| now.is_multiple_of(WRITE_EVERY)) {
-            let (key, value, condition) = (b"key", &now.to_le_bytes(), Condition::None);
+            let value = value_at(now);
+            let (key, value, condition) = (b"key", value.as_bytes(), Condition::None);
             let operation = Operation::Set { key, value, condition };
             let command = Command { session: None, operation }.to_bytes();
             self.servers[leader].inbox.push(Input::propose(Token(now), command));

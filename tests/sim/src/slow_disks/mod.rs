@@ -16,6 +16,7 @@ use crate::slow_links::links::Links;
 
 pub(crate) const NO_DELAY: &str = "one slow disk delays no client";
 pub(crate) const SLOW_CLUSTER_SERVES: &str = "slow disks keep and elect a leader";
+pub(crate) const PURGED: &str = "a purge removes what was replaced before it";
 pub(crate) const GIVES_WAY: &str = "a slow leader gives way to a faster voter";
 pub(crate) const PREFERRED_LEADS: &str = "the preferred voter leads once it is healthy";
 pub(crate) const NO_FLAPPING: &str = "an unsteady voter does not take the leadership again";
@@ -40,6 +41,7 @@ fn run(seed: u64) -> Result<(), Broken> {
     let (count, delay_ticks) = (rng.pick(&[3, 3, 5]), rng.pick(&[0, 1, 4]));
     let scenario = rng.pick(&[
         Workload::one_slow_follower,
+        Workload::purge_of_a_slow_follower,
         Workload::slow_leader,
         Workload::all_slow,
         Workload::slow_voter_is_needed,
@@ -79,6 +81,20 @@ impl Workload {
             self.pass(TIMEOUT);
         }
         Ok(())
+    }
+
+    /// A value is written and replaced while both entries wait for the follower's disk.
+    fn purge_of_a_slow_follower(&mut self) -> Result<(), Broken> {
+        let follower = self.follower();
+        self.cluster.servers[follower].stalled_until = self.cluster.now() + TIMEOUT;
+        let written_at = (self.cluster.now() + TIMEOUT / 4).next_multiple_of(WRITE_EVERY);
+        self.pass(3 * TIMEOUT / 4);
+        self.cluster.purge(follower);
+        self.wait("liveness", "the purge", 50 * TIMEOUT, |it| !it.is_purging(follower))?;
+        match [follower, self.leader().0].map(|it| self.cluster.has_on_disk(it, written_at)) {
+            [false, true] => Ok(()),
+            found => Err(Broken::new(PURGED, format!("follower and leader have it: {found:?}"))),
+        }
     }
 
     /// The writes continue, and then a faster voter leads and keeps leading.
