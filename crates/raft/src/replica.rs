@@ -492,10 +492,12 @@ impl<M: StateMachine> Replica<M> {
         self.write_deferred
     }
 
-    /// Takes the time of the log's writes since the last call, if there were any. It is for
-    /// metrics: a turn rarely has more than one write.
+    /// Takes the time of the log's writes since the last call, if there were any. A turn rarely has
+    /// more than one write. The pace of attachments follows this time only once it is taken, so
+    /// that a simulation does not depend on the real clock.
     pub fn take_write_time(&mut self) -> Option<std::time::Duration> {
-        self.log.write_time.take()
+        let attachments = self.snapshots.store.attachments();
+        self.log.write_time.take().inspect(|took| attachments.set_sync_time(*took))
     }
 
     /// The size of all entries that this replica has written to its log, for metrics.

@@ -63,6 +63,8 @@ struct Directory {
     /// A file may have become unused since the last removal.
     may_have_unused: AtomicBool,
     temporary_count: AtomicU64,
+    /// How long the latest write of the log has taken, in milliseconds.
+    sync_ms: AtomicU64,
     is_purge_requested: AtomicBool,
     /// The size of the stale attachments that are in use.
     stale_bytes: AtomicU64,
@@ -143,6 +145,7 @@ impl Attachments {
             // A crash may have left files that no snapshot lists.
             may_have_unused: AtomicBool::new(true),
             temporary_count: AtomicU64::new(0),
+            sync_ms: AtomicU64::new(0),
             is_purge_requested: AtomicBool::new(false),
             stale_bytes: AtomicU64::new(0),
         }))

@@ -1,6 +1,8 @@
 //! Writes a new attachment, and reads it back.
 
 use std::io;
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
 
 use wal::disk::{is_no_space, uninterrupted, write_all_at};
 
@@ -14,6 +16,9 @@ const WRITING_SHARE: f64 = 0.85;
 
 /// An urgent attachment is synced after this many pieces.
 const URGENT_PIECES: u64 = 4;
+
+/// If the log's syncs take several times this long, so many times more is written between syncs.
+const FAST_SYNC_MS: u64 = 20;
 
 /// How an attachment is added.
 #[derive(Clone, Copy, Default)]
@@ -30,6 +35,13 @@ pub struct AddOptions<'a> {
 }
 
 impl Attachments {
+    /// Reports how long a write of the log has taken. Frequent syncs of an attachment keep those of
+    /// the log short. But if every sync is slow anyway, they would only make the attachments fall
+    /// behind, until the state machine has to wait for them.
+    pub(crate) fn set_sync_time(&self, took: Duration) {
+        self.0.sync_ms.store(took.as_millis().try_into().unwrap_or(u64::MAX), Relaxed);
+    }
+
     /// Writes an attachment. It is durable, and was read back from the medium, when this returns.
     ///
     /// # Errors
@@ -77,13 +89,17 @@ impl Attachments {
         let temporary = self.0.temporary_name();
         let write = || {
             let (file, mut hasher) = (disk.create(&temporary)?, blake3::Hasher::new());
-            let (mut unwritten, mut piece) = (content, Vec::new());
+            let (mut unwritten, mut piece, mut unsynced) = (content, Vec::new(), 0);
             // A sync of the log may have to wait for one piece.
             while unwritten.take_into(&mut piece, piece_bytes) {
                 stop.check()?;
                 write_all_at(file.as_ref(), &piece, hasher.count())?;
                 hasher.update(&piece);
-                uninterrupted(|| file.sync_data())?;
+                unsynced += 1;
+                if unwritten.is_empty() || unsynced >= self.0.sync_ms.load(Relaxed) / FAST_SYNC_MS {
+                    uninterrupted(|| file.sync_data())?;
+                    unsynced = 0;
+                }
                 on_progress(WRITING_SHARE * unwritten.share_taken());
             }
             // A comparison is several times as fast as a second hash.
@@ -108,6 +124,18 @@ mod tests {
     use wal::sim_disk::SimDisk;
 
     use super::*;
+
+    #[test]
+    fn a_slow_disk_gets_fewer_syncs() {
+        let syncs = |took_ms| {
+            let disk = SimDisk::default();
+            let attachments = Attachments::standalone(disk.disk(), Arc::new(()));
+            attachments.set_sync_time(Duration::from_millis(took_ms));
+            attachments.add(&vec![7; 4 << 20]).unwrap();
+            disk.count(Some(wal::sim_disk::OperationKind::SyncData))
+        };
+        assert_eq!([0, 30, 300, 60_000].map(syncs), [16, 16, 2, 1]);
+    }
 
     #[test]
     fn parts_make_the_same_attachment_and_report_their_progress() {
