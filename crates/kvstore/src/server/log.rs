@@ -40,7 +40,9 @@ pub(super) fn log_entries(
         .log_entries(Index(from), limit, LOG_BYTES_MAX)
         .map_err(|error| ServiceError::not_applied(ErrorKind::Internal, error.to_string()))?;
     let mut text_bytes = 0;
-    let entries = entries.into_iter().map(|entry| {
+    // The check above has examined only durable entries for changes of permissions.
+    let entries = entries.into_iter().take_while(|entry| entry.index <= status.durable);
+    let entries = entries.map(|entry| {
         let payload = &entry.payload.bytes;
         let (kind, mut text) = match entry.kind {
             EntryKind::Empty => (response::EntryKind::Empty, String::new()),
