@@ -17,7 +17,7 @@ use crate::node::Node;
 use crate::node::actions::Append;
 use crate::node::events::{Event, TransferReason};
 use crate::node::membership::Voter;
-use crate::node::role::Role;
+use crate::node::role::{Lag, Role};
 use crate::node::types::{Index, Ticket};
 
 /// Another voter is faster if it needs at most this fraction of the leader's time. Equal disks
@@ -94,9 +94,9 @@ impl DiskLatency {
         (own, others)
     }
 
-    /// Whether any recent write took an election timeout, even if later ones were fast.
-    pub(in crate::node) fn was_slow(&self) -> bool {
-        self.slow_ticks_left > 0
+    /// Whether the latest write was fast, and no recent one was slow.
+    pub(in crate::node) fn is_steady(&self) -> bool {
+        !self.is_slow && self.slow_ticks_left == 0
     }
 
     /// Everything that decides what comes next: of the names of appends only their order does.
@@ -139,6 +139,12 @@ impl Node {
     pub(in crate::node) fn record_write(&mut self, ticket: Ticket, took_ticks: u32) {
         let Some(took) = self.disk.on_completed(ticket, took_ticks) else { return };
         if took >= self.config.election_ticks_min {
+            // A blocked leader cannot see how fast the others are. If that happens again in a later
+            // tick, it offers the leadership, which a voter with a slow disk does not accept.
+            let is_repeated = self.has_slow_disk() && self.disk.slow_ticks_left < self.slow_ticks();
+            if took == took_ticks && is_repeated && self.others_are_a_quorum() {
+                self.give_way(TransferReason::SlowDisk);
+            }
             self.on_slow_disk(took);
         } else if self.disk.is_slow {
             self.disk.is_slow = false;
@@ -159,17 +165,35 @@ impl Node {
         if self.is_singleton() {
             return;
         }
-        self.disk.slow_ticks_left = SLOW_TIMEOUTS * self.config.election_ticks_max;
+        self.disk.slow_ticks_left = self.slow_ticks();
         if !self.disk.is_slow {
             self.disk.is_slow = true;
             self.events.push(Event::DiskSlow { ticks });
         }
     }
 
+    fn slow_ticks(&self) -> u32 {
+        SLOW_TIMEOUTS * self.config.election_ticks_max
+    }
+
+    /// Whether this follower cannot serve clients until a write completes that has already taken
+    /// an election timeout. It cannot contact the leader before its term is durable, and it gets
+    /// only a limited amount of entries that it has not acknowledged.
+    #[must_use]
+    pub fn is_stalled_by_disk(&self) -> bool {
+        let Role::Follower(follower) = &self.role else { return false };
+        let is_hung = |oldest: &Waiting| oldest.ticks >= self.config.election_ticks_min;
+        self.disk.waiting.front().is_some_and(is_hung)
+            && follower.leader.is_some()
+            && (!self.durability.is_term_durable(self.hard_state.term)
+                || follower.lag != Lag::None
+                || !follower.postponed.is_empty())
+    }
+
     /// Whether this server lets others lead, because its latest write took an election timeout.
     #[must_use]
     pub fn has_slow_disk(&self) -> bool {
-        self.disk.is_slow && self.disk.was_slow() && !self.is_singleton()
+        self.disk.is_slow && self.disk.slow_ticks_left > 0 && !self.is_singleton()
     }
 
     /// How long a leader may be without its quorum. A follower that syncs on its event loop is

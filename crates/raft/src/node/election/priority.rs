@@ -114,7 +114,7 @@ impl Node {
             && let Some(leader) = follower.leader
             && self.campaign_blocker().is_none()
             && self.yield_ticks() == 0
-            && !self.disk.was_slow()
+            && self.disk.is_steady()
             && !self.is_nearly_full()
         {
             self.send(leader, Message::Priority { priority });

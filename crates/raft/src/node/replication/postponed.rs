@@ -16,6 +16,12 @@ pub(in crate::node) struct PostponedAppends {
     bytes: u64,
 }
 
+impl PostponedAppends {
+    pub(in crate::node) fn is_empty(&self) -> bool {
+        self.appends.is_empty()
+    }
+}
+
 impl Node {
     /// Returns the append, unless it must wait for the disk or behind others that do.
     pub(super) fn postpone_for_disk(&mut self, append: AppendRequest) -> Option<AppendRequest> {
