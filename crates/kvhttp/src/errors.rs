@@ -129,6 +129,19 @@ pub(crate) fn auth(error: AuthError) -> Status {
     }
 }
 
+/// Refuses a call whose handler has not started. This is the only error after which the Go client
+/// retries a write on another endpoint, so any other use would apply a write twice.
+#[cold]
+pub(crate) fn not_started() -> Status {
+    Status::unavailable("there is no connection available")
+}
+
+/// Ends a read or a stream on an isolated server. The Go client retries both.
+#[cold]
+pub(crate) fn isolated() -> Status {
+    Status::unavailable("this member cannot reach a quorum of its cluster; retry on another member")
+}
+
 /// Whether the Go client logs in again after this error, and then retries even a write.
 pub(crate) fn requests_login(status: &Status) -> bool {
     is_one_of(status, &[user_name_empty, invalid_token])

@@ -21,7 +21,8 @@ use crate::errors;
 use crate::metrics::CallCounts;
 use crate::rpc::{
     Chunks, Credentials, Encoded, Encoding, Gzip, Metadata, Output, RequestSource, Reservation,
-    ResponseAborted, Route, Routes, STREAM_MESSAGE_BYTES_MAX, Worker, dispatch, message_too_large,
+    ResponseAborted, Route, Routes, STREAM_MESSAGE_BYTES_MAX, WhenIsolated, Worker, dispatch,
+    isolation, message_too_large,
 };
 use crate::sender::{Responder, Sender};
 
@@ -60,6 +61,11 @@ pub(crate) async fn serve(
     let call = async {
         let route = route.ok_or_else(|| unknown(routes, head.uri.path()))?;
         let Headers { metadata, token, certificate, is_gzip } = headers(&head, &route.counts)?;
+        if isolation::applies(&worker.handle, metadata)
+            && token.is_some_and(|it| worker.handle.is_external_jwt(Credentials::token_of(it)))
+        {
+            Box::pin(isolation::refuse(worker, WhenIsolated::RefuseLogin, metadata, None)).await?;
+        }
         let caller = match token {
             Some(token) => Credentials::presented(worker, token).await?,
             None => certificate.cloned().unwrap_or_default().into(),
@@ -78,6 +84,13 @@ pub(crate) async fn serve(
         Ok(output) => output,
         Err(status) => {
             count_as(status.code());
+            // After a status, the Go client would let half a second of its leases pass.
+            if route.is_some_and(|it| matches!(it.when_isolated.get(), WhenIsolated::EndKeepAlive))
+                && errors::is_one_of(&status, &[errors::not_started])
+            {
+                responder.refuse();
+                return Ok(());
+            }
             status.add_header(response.headers_mut()).map_err(|_| ResponseAborted)?;
             return responder.end(response);
         }
@@ -162,6 +175,7 @@ fn headers<'a>(head: &'a Parts, counts: &CallCounts) -> Result<Headers<'a>, Stat
     counts.count_client(version);
     let metadata = Metadata::parse(timeout, has_leader);
     let metadata = metadata.ok_or_else(|| Status::internal("malformed grpc-timeout"))?;
+    let metadata = Metadata { is_go_client: version.is_some(), ..metadata };
     Ok(Headers { metadata, token: token.or(authorization), certificate, is_gzip })
 }
 

@@ -68,6 +68,12 @@ impl Responder {
         Ok(Sender { stream: self.stream.send_response(head, false)?, has_ended: false })
     }
 
+    /// Resets a stream that was not processed. gRPC libraries retry it once, without a delay.
+    pub(crate) fn refuse(mut self) {
+        self.has_responded = true;
+        self.stream.send_reset(Reason::REFUSED_STREAM);
+    }
+
     /// Sends a response that has only headers.
     pub(crate) fn end(mut self, head: Response<()>) -> Result<(), ResponseAborted> {
         self.has_responded = true;

@@ -6,6 +6,7 @@ mod connections;
 mod gateway;
 mod grpc;
 mod gzip;
+mod isolation;
 mod kv;
 mod large_requests;
 mod lease;

@@ -359,7 +359,8 @@ impl World {
         if !self.is_quorum(&others) {
             return Ok(());
         }
-        let begin = self.now();
+        self.await_no_isolation()?;
+        let (begin, voters) = (self.now(), self.running_voters(&others));
         self.trace.tell(begin, || format!("s{} is cut off", leader + 1));
         self.network.isolated.insert(leader);
         let old = self.latest_term_led_by(&[leader]);
@@ -369,10 +370,13 @@ impl World {
                 return self.checks.switches.judge(Err(Broken::new("elections end", what)));
             }
             self.step()?;
+            self.check_not_isolated(&voters)?;
         }
         self.checks.elections_timed += 1;
+        self.await_isolation(leader, begin)?;
         self.network.isolated.remove(&leader);
-        Ok(())
+        self.await_no_isolation()?;
+        voters.first().map_or(Ok(()), |voter| self.isolate_briefly(*voter))
     }
 
     /// The latest term that one of these leads.

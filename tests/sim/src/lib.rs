@@ -55,6 +55,7 @@ mod happening;
 mod history;
 mod holders;
 mod host;
+mod isolation;
 mod leader_isolation;
 mod liveness_deadline;
 mod log_checks;

@@ -102,7 +102,7 @@ async fn diagnose(call: &Call, query: &str) -> Result<(), String> {
 
 /// The status of the whole server, which is the only service that etcd reports on.
 fn response(state: &ServerState) -> HealthCheckResponse {
-    let refuses_clients = state.is_stopping || state.is_quarantined;
+    let refuses_clients = state.is_stopping || state.is_quarantined || state.is_isolated();
     let status = match state.level >= FeatureLevel::ETCD && !refuses_clients {
         true => ServingStatus::Serving,
         false => ServingStatus::NotServing,

@@ -4,6 +4,7 @@ mod auth;
 mod cluster;
 mod election;
 pub(crate) mod health;
+mod isolation;
 mod kv;
 mod lease;
 mod lock;
@@ -30,5 +31,6 @@ pub(crate) fn routes() -> Routes {
     lock::routes(&mut routes);
     maintenance::routes(&mut routes);
     watch::routes(&mut routes);
+    isolation::set_policies(&mut routes);
     routes
 }

@@ -27,6 +27,11 @@ use crate::pb::etcdserverpb::ResponseHeader;
 /// The time that a request has for queues and disks, in addition to two elections.
 const REQUEST_TIMEOUT_BASE: Duration = Duration::from_secs(5);
 
+/// How long a request to the service may take.
+pub(super) fn request_timeout(handle: &Handle) -> Duration {
+    REQUEST_TIMEOUT_BASE + 2 * handle.election_timeout()
+}
+
 /// One call. It is cheap to clone.
 #[derive(Clone, Debug)]
 pub(crate) struct Call {
@@ -35,6 +40,8 @@ pub(crate) struct Call {
     jwt: Option<Rc<[u8]>>,
     encoding: Encoding,
     timeout: Duration,
+    /// Whether etcd's Go client makes the call.
+    pub(crate) is_go_client: bool,
 }
 
 impl Call {
@@ -44,9 +51,16 @@ impl Call {
         encoding: Encoding,
         client_timeout: Option<Duration>,
     ) -> Call {
-        let timeout_max = REQUEST_TIMEOUT_BASE + 2 * worker.handle.election_timeout();
+        let timeout_max = request_timeout(&worker.handle);
         let timeout = client_timeout.map_or(timeout_max, |timeout| timeout.min(timeout_max));
-        Call { worker, caller: Caller::Anonymous, jwt: None, encoding, timeout }
+        Call {
+            worker,
+            caller: Caller::Anonymous,
+            jwt: None,
+            encoding,
+            timeout,
+            is_go_client: false,
+        }
     }
 
     pub(crate) fn with_caller(self, credentials: impl Into<Credentials>) -> Call {

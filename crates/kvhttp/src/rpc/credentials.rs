@@ -24,10 +24,15 @@ impl From<Caller> for Credentials {
 }
 
 impl Credentials {
+    /// The token in the value of `token` or `authorization`.
+    pub(crate) fn token_of(header: &HeaderValue) -> &[u8] {
+        header.as_bytes().strip_prefix(b"Bearer ").unwrap_or(header.as_bytes())
+    }
+
     /// Checks the value of `token` or `authorization`. An invalid token is a caller too, so it
     /// never falls back to a certificate.
     pub(crate) async fn presented(worker: &Worker, token: &HeaderValue) -> Result<Self, Status> {
-        let token = token.as_bytes().strip_prefix(b"Bearer ").unwrap_or(token.as_bytes());
+        let token = Credentials::token_of(token);
         let _waiting = worker.shared.requests.reserve(token.len()).map_err(errors::resumable)?;
         let caller = worker.handle.token_caller(token).await;
         let caller = caller.map_err(|error| errors::resumable(errors::service(error)))?;

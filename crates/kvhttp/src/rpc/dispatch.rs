@@ -7,6 +7,7 @@ use std::task::Poll;
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures_util::future::LocalBoxFuture;
 use futures_util::{StreamExt, TryFutureExt, stream};
 use http::HeaderValue;
 use kvstore::frontend::{Handle, ServerState};
@@ -17,6 +18,7 @@ use tonic::Status;
 use super::budget::Reservation;
 use super::call::Call;
 use super::credentials::Credentials;
+use super::isolation::{self, WhenIsolated};
 use super::reply::{Encoded, Encoding};
 use super::routes::{Checked, Handler, Replies, Requests, Route};
 use super::shape;
@@ -46,8 +48,10 @@ pub(crate) trait RequestSource: 'static {
 /// What the headers of a call request.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Metadata {
-    timeout: Option<Duration>,
+    pub(crate) timeout: Option<Duration>,
     pub(crate) requires_leader: bool,
+    /// Whether the call has the header `client-api-version`, which only etcd's Go client sends.
+    pub(crate) is_go_client: bool,
 }
 
 /// The responses of a call.
@@ -66,7 +70,8 @@ impl Metadata {
             Some(timeout) => Some(parse_timeout(timeout.to_str().ok()?)?),
             None => None,
         };
-        Some(Metadata { timeout, requires_leader: has_leader.is_some_and(|value| value == "true") })
+        let requires_leader = has_leader.is_some_and(|value| value == "true");
+        Some(Metadata { timeout, requires_leader, is_go_client: false })
     }
 }
 
@@ -97,7 +102,9 @@ pub(crate) async fn dispatch<S: RequestSource>(
     };
     let mut reservation = worker.shared.requests.reserve(CALL_BYTES).map_err(overloaded)?;
     let deadline = metadata.timeout.and_then(|timeout| Instant::now().checked_add(timeout));
-    let call = Call::new(Rc::clone(worker), S::ENCODING, metadata.timeout).with_caller(caller);
+    let mut call = Call::new(Rc::clone(worker), S::ENCODING, metadata.timeout).with_caller(caller);
+    call.is_go_client = metadata.is_go_client;
+    let policy = route.when_isolated.get();
     let mut check = async |message: Bytes| {
         route.counts.count_request(&message);
         let Ok(decoded_bytes) = shape::check(&route.request, &message) else {
@@ -109,7 +116,15 @@ pub(crate) async fn dispatch<S: RequestSource>(
     // A handler does nothing until its future is polled.
     let start = match &route.handler {
         Handler::Unary(handler) => {
-            let response = handler(call, check(source.only().await?).await?);
+            let request = check(source.only().await?).await?;
+            let is_isolated = isolation::applies(&worker.handle, metadata);
+            if is_isolated {
+                Box::pin(isolation::refuse(worker, policy, metadata, Some(&request))).await?;
+            }
+            let is_read = matches!(policy, WhenIsolated::RefuseRead(_));
+            let moves = is_read && metadata.is_go_client && !is_isolated;
+            let must_end = |it: &ServerState| it.is_leaving() || moves && it.is_isolated();
+            let response = handler(call, request);
             let response = async {
                 admit(&worker.handle, route, metadata).await?;
                 response.await.inspect(|it| count_response::<S>(route, it))
@@ -118,18 +133,37 @@ pub(crate) async fn dispatch<S: RequestSource>(
                 biased;
                 response = response => response.map(Output::One),
                 status = expired(deadline) => Err(status),
-                // The handler may have proposed a write.
-                () = stopping(&worker.handle, STOP_GRACE) => Err(errors::timed_out()),
+                status = abandoned(&worker.handle, must_end) => Err(status),
             };
         }
         Handler::ServerStream(handler) => {
-            handler(call.lasting().await, check(source.only().await?).await?)
+            let request = check(source.only().await?).await?;
+            if isolation::applies(&worker.handle, metadata) {
+                Box::pin(isolation::refuse(worker, policy, metadata, Some(&request))).await?;
+            }
+            handler(call.lasting().await, request)
         }
-        Handler::Bidirectional(handler) => handler(call.lasting().await, requests(route, source)),
+        Handler::Bidirectional(handler) => {
+            if isolation::applies(&worker.handle, metadata) {
+                Box::pin(isolation::refuse(worker, policy, metadata, None)).await?;
+            }
+            handler(call.lasting().await, requests(route, source))
+        }
     };
+    Ok(Output::Many(run_stream::<S>(worker, route, (metadata, deadline), start, reservation)))
+}
+
+/// Runs the handler of a streaming call, until it ends or the call is interrupted.
+fn run_stream<S: RequestSource>(
+    worker: &Worker,
+    route: &Rc<Route>,
+    (metadata, deadline): (Metadata, Option<Instant>),
+    start: LocalBoxFuture<'static, Result<Replies, Status>>,
+    reservation: Reservation,
+) -> Replies {
     let counted_route = Rc::clone(route);
     let (handle, route) = (worker.handle.clone(), Rc::clone(route));
-    let interrupted = interrupted(handle.clone(), metadata, deadline);
+    let interrupted = interrupted(handle.clone(), route.when_isolated.get(), metadata, deadline);
     let start = async move {
         admit(&handle, &route, metadata).await?;
         start.await
@@ -153,7 +187,7 @@ pub(crate) async fn dispatch<S: RequestSource>(
         }
         Poll::Ready(reply)
     });
-    Ok(Output::Many(replies.boxed_local()))
+    replies.boxed_local()
 }
 
 /// Checks a request that is invalid, or too large for a worker's own thread.
@@ -214,11 +248,17 @@ async fn admit(handle: &Handle, route: &Route, metadata: Metadata) -> Result<(),
 }
 
 /// Completes when a stream must end, with the reason.
-async fn interrupted(handle: Handle, metadata: Metadata, deadline: Option<Instant>) -> Status {
+async fn interrupted(
+    handle: Handle,
+    policy: WhenIsolated,
+    metadata: Metadata,
+    deadline: Option<Instant>,
+) -> Status {
     tokio::select! {
         biased;
         _ = handle.wait_until(ServerState::is_leaving) => errors::stopped(),
         status = expired(deadline) => status,
+        () = isolation::ends_stream(&handle, policy, metadata) => errors::isolated(),
         () = leader_lost(&handle), if metadata.requires_leader => errors::no_leader(),
     }
 }
@@ -231,9 +271,14 @@ async fn expired(deadline: Option<Instant>) -> Status {
     Status::deadline_exceeded("context deadline exceeded")
 }
 
-async fn stopping(handle: &Handle, grace: Duration) {
-    handle.wait_until(ServerState::is_leaving).await;
-    sleep(grace).await;
+/// Completes when a call with one response must end without it, with the reason.
+async fn abandoned(handle: &Handle, must_end: impl Fn(&ServerState) -> bool) -> Status {
+    if !handle.wait_until(must_end).await.is_leaving() {
+        return errors::isolated();
+    }
+    sleep(STOP_GRACE).await;
+    // The handler may have proposed a write.
+    errors::timed_out()
 }
 
 /// Completes when the server has had no leader for two election timeouts. Restarting a watch can

@@ -1,5 +1,6 @@
 //! The route table: from the path of a gRPC method or of a gateway request to its handler.
 
+use std::cell::Cell;
 use std::collections::HashMap;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -13,6 +14,7 @@ use prost_reflect::MessageDescriptor;
 use tonic::Status;
 
 use super::call::Call;
+use super::isolation::WhenIsolated;
 use super::reply::{Encoded, Reply};
 use super::shape::undecodable;
 use crate::metrics::CallCounts;
@@ -52,6 +54,7 @@ pub(crate) struct Route {
     /// connection's read buffer, which any other handler would keep in memory. A call that waits
     /// for a leader before its handler starts keeps it for that time.
     pub(crate) drops_request: bool,
+    pub(crate) when_isolated: Cell<WhenIsolated>,
     pub(crate) counts: Arc<CallCounts>,
 }
 
@@ -156,9 +159,17 @@ impl Routes {
         };
         let counts = Arc::new(CallCounts::new(method, grpc_type));
         let drops_request = method.ends_with("KV/Put");
-        let route = Rc::new(Route { request, handler, needs_level, drops_request, counts });
+        let when_isolated = Cell::new(WhenIsolated::Serve);
+        let route =
+            Rc::new(Route { request, handler, needs_level, drops_request, when_isolated, counts });
         self.gateway.extend(gateway.iter().map(|path| (*path, Rc::clone(&route))));
         self.grpc.insert(method, route);
+    }
+
+    /// Sets what an isolated server does with the methods whose paths start with `prefix`.
+    pub(crate) fn set_when_isolated(&mut self, prefix: &str, policy: WhenIsolated) {
+        let routes = self.grpc.iter().filter(|(method, _)| method.starts_with(prefix));
+        routes.for_each(|(_, route)| route.when_isolated.set(policy));
     }
 
     pub(crate) fn describe(&self) -> Vec<CallDescription> {

@@ -2,11 +2,12 @@
 
 use std::pin::pin;
 use std::sync::atomic::Ordering::{Acquire, Release};
-use std::sync::atomic::{AtomicBool, AtomicU16, AtomicU64};
+use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU16, AtomicU64};
 
 use raft::node::{Node, Term};
 use tokio::sync::Notify;
 
+use crate::service::Isolation;
 use crate::store::{FeatureLevel, Revision};
 
 /// The state of a server. Each field is current, but the fields may be from consecutive turns of
@@ -34,6 +35,8 @@ pub struct ServerState {
     pub is_removed: bool,
     /// Whether its data differs from that of other members, so that it serves no clients.
     pub is_quarantined: bool,
+    /// Whether it is cut off from its cluster.
+    pub isolation: Isolation,
 }
 
 impl ServerState {
@@ -41,6 +44,12 @@ impl ServerState {
     #[must_use]
     pub fn is_leaving(&self) -> bool {
         self.is_stopping || self.is_removed
+    }
+
+    /// Whether it hears neither a leader nor a quorum of the voters.
+    #[must_use]
+    pub fn is_isolated(&self) -> bool {
+        self.isolation != Isolation::Connected
     }
 }
 
@@ -57,6 +66,7 @@ pub(crate) struct PublishedState {
     is_stopping: AtomicBool,
     is_removed: AtomicBool,
     is_quarantined: AtomicBool,
+    isolation: AtomicU8,
     /// At most the revision of the store. It changes too often to wake the waiting tasks.
     revision: AtomicU64,
     changed: Notify,
@@ -76,6 +86,11 @@ impl PublishedState {
             is_stopping: self.is_stopping.load(Acquire),
             is_removed: self.is_removed.load(Acquire),
             is_quarantined: self.is_quarantined.load(Acquire),
+            isolation: match self.isolation.load(Acquire) {
+                it if it == Isolation::Connected as u8 => Isolation::Connected,
+                it if it == Isolation::Recent as u8 => Isolation::Recent,
+                _ => Isolation::Lasting,
+            },
         }
     }
 
@@ -104,15 +119,17 @@ impl PublishedState {
     }
 
     /// Wakes the waiting tasks if anything has changed.
-    pub(crate) fn update(&self, node: &Node, level: FeatureLevel) {
+    pub(crate) fn update(&self, node: &Node, level: FeatureLevel, isolation: Isolation) {
         let before = self.get();
         let (term, has_leader, is_quarantined) =
             (node.term(), node.leader().is_some(), node.is_quarantined());
-        if before != (ServerState { term, has_leader, is_quarantined, level, ..before }) {
+        if before != (ServerState { term, has_leader, is_quarantined, isolation, level, ..before })
+        {
             self.term.store(term.0, Release);
             self.has_leader.store(has_leader, Release);
             self.has_had_leader.fetch_or(has_leader, Release);
             self.is_quarantined.store(is_quarantined, Release);
+            self.isolation.store(isolation as u8, Release);
             self.level.store(level.0, Release);
             self.changed.notify_waiters();
         }

@@ -241,7 +241,7 @@ impl EventLoop {
     fn publish_state(&mut self, server: &mut Server) {
         let state = self.workers.state();
         if let Some(node) = server.local.node() {
-            state.update(node, server.local.level());
+            state.update(node, server.local.level(), self.service.isolation());
         }
         let Some(store) = server.local.store() else { return };
         state.set_revision(store.revision());

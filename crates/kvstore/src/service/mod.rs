@@ -30,6 +30,7 @@
 //! | `serve.rs` | the responses to reads |
 //! | `authorize.rs` | what each operation needs, and when that is checked |
 //! | `catch_up.rs` | when a server that has started may serve stale reads |
+//! | `isolation.rs` | whether this server is cut off from its cluster |
 //! | `quota.rs`, `prefix_quota.rs` | which writes fit the storage quota, and those of prefixes |
 //! | `compared_values.rs`, `value_check.rs` | the stored values that a command compares |
 //! | `lease.rs`, `admin.rs` | keep-alives; membership changes and leadership transfers |
@@ -50,6 +51,7 @@ mod error;
 mod forward;
 mod host;
 mod invariants;
+mod isolation;
 mod lease;
 mod members;
 mod peer_urls;
@@ -77,6 +79,7 @@ pub use admission::state::AdmissionLimits;
 pub use error::{Effect, ErrorCause, ErrorKind, MemberError, Outage, ServiceError};
 pub use forward::message::{Attempt, ForwardMessage, ForwardedOperation};
 pub use host::{Host, SendError};
+pub use isolation::Isolation;
 pub use proposal::Proposal;
 pub use raft::node::{Reservation, ReservedRole};
 pub use request::{

@@ -12,6 +12,7 @@ use super::catch_up::CatchUp;
 use super::error::{Outage, ServiceError};
 use super::forward::forwarder::Forwarder;
 use super::forward::watching::Watching;
+use super::isolation::{Isolation, Prober};
 use super::members::MemberChanges;
 use super::publisher::Publisher;
 use super::request::Requester;
@@ -70,6 +71,7 @@ pub struct Service<R> {
     pub(super) table: RequestTable<R>,
     pub(super) forwarder: Forwarder,
     pub(super) watching: Watching,
+    pub(super) prober: Prober,
     pub(super) publisher: Publisher,
     pub(super) alarm: SpaceAlarm,
     pub(super) member_changes: MemberChanges,
@@ -99,6 +101,7 @@ impl<R: Requester> Service<R> {
             table: RequestTable::new(options.nonce),
             forwarder: Forwarder::new(options.nonce),
             watching: Watching::default(),
+            prober: Prober::default(),
             publisher: Publisher::default(),
             alarm: SpaceAlarm::new(options.election_timeout),
             member_changes: MemberChanges::new(options.election_timeout),
@@ -141,6 +144,12 @@ impl<R: Requester> Service<R> {
     #[must_use]
     pub fn len(&self) -> usize {
         self.table.len()
+    }
+
+    /// Whether this server is cut off from its cluster, as of the last turn.
+    #[must_use]
+    pub fn isolation(&self) -> Isolation {
+        self.prober.isolation()
     }
 
     /// When this server last lost its leader.

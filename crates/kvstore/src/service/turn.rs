@@ -4,11 +4,12 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use raft::node::{Event, Index, Member, ProposeError, ReadId, StepDown, TransferError};
+use raft::node::{Event, Index, Member, ProposeError, ReadId, TransferError};
 use raft::replica::{Completion, Token};
 
 use super::error::{Effect, ErrorKind, ServiceError};
 use super::host::{Host, current_leader};
+use super::isolation::has_lost_quorum;
 use super::proposal::Proposal;
 use super::request::Requester;
 use super::response::{ResponseBody, TxnResults};
@@ -42,6 +43,7 @@ impl<R: Requester> Service<R> {
         completions: impl IntoIterator<Item = Completion<WriteResult>>,
     ) -> bool {
         let has_changed = self.observe_leadership(host, now, events);
+        self.prober.after_turn(host, (now, self.options.election_timeout), events);
         self.catch_up.after_turn(host);
         let observations = host.machine_mut().map(Machine::take_observations).unwrap_or_default();
         let pinned = &observations.pinned_views;
@@ -94,10 +96,7 @@ impl<R: Requester> Service<R> {
         if after.leader.is_none() && before.is_none_or(|before| before.leader.is_some()) {
             // If a leader has lost its quorum, the others have not heard from it for an election
             // timeout either, and may have elected a new leader already.
-            let lost_quorum = |event: &Event| {
-                matches!(event, Event::SteppedDown { reason: StepDown::NoQuorum, .. })
-            };
-            self.leaderless_since = match events.iter().any(lost_quorum) {
+            self.leaderless_since = match has_lost_quorum(events) {
                 true => now.saturating_sub(self.options.election_timeout),
                 false => now,
             };

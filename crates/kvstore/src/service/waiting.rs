@@ -76,7 +76,10 @@ impl<R: Requester> Service<R> {
     pub(crate) fn next_deadline(&self) -> Option<Duration> {
         let timer = self.table.queues().timers.first().map(|(at, _)| *at);
         let scan = (self.table.len() > 0).then_some(self.next_scan);
-        [timer, scan, self.admission.recheck_at()].into_iter().flatten().min()
+        [timer, scan, self.admission.recheck_at(), self.prober.next_deadline()]
+            .into_iter()
+            .flatten()
+            .min()
     }
 
     /// Rejects new requests from now on, and ends those that only wait. The others continue, so

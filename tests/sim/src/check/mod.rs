@@ -37,7 +37,7 @@ use std::fmt;
 use model::Mismatch;
 
 /// The names of all invariants.
-pub const INVARIANTS: [&str; 117] = [
+pub const INVARIANTS: [&str; 120] = [
     "a checkpoint keeps the TTL",
     "a command has the model's verdict",
     "a contender gets its lock",
@@ -104,6 +104,9 @@ pub const INVARIANTS: [&str; 117] = [
     "compaction keeps its revision",
     "election safety",
     "elections end",
+    "an election isolates nobody",
+    "isolation ends",
+    "isolation is noticed",
     "history begins with the level",
     "history comes within its limits",
     "keys stay within the quota",

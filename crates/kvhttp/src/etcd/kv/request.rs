@@ -51,7 +51,7 @@ pub(super) fn check_put(put: &PutRequest) -> Result<(), Status> {
 
 /// Whether the client has asked for a stale read. etcd also serves a transaction without operations
 /// from any state, but its client has not asked for that.
-pub(super) fn is_serializable(txn: &TxnRequest) -> bool {
+pub(in crate::etcd) fn is_serializable(txn: &TxnRequest) -> bool {
     let is_stale =
         |op: &RequestOp| matches!(&op.request, Some(Op::RequestRange(it)) if it.serializable);
     let mut operations = txn.success.iter().chain(&txn.failure).peekable();

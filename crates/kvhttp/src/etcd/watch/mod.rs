@@ -10,7 +10,7 @@ use std::pin::Pin;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
-use futures_util::stream::{Fuse, Stream, StreamExt, TryStreamExt};
+use futures_util::stream::{self, Fuse, Stream, StreamExt, TryStreamExt};
 use kvstore::frontend::stream::{Command, Refused, WatchStream};
 use kvstore::service::{ErrorKind, Scope, ServiceError};
 use kvstore::wire::request::Consistency;
@@ -51,7 +51,10 @@ async fn watch(
     }
     let stream = WatchStream::open(call.handle(), call.caller(), event::format(call.encoding()));
     let writer = Writer::new(call.clone());
-    let requests = commands(call.clone(), requests);
+    let mut requests = commands(call.clone(), requests);
+    if call.is_go_client {
+        requests = stream::select(requests, resume_preparations(call.clone())).boxed_local();
+    }
     Ok(WatchCall { call, requests: requests.fuse(), stream, writer, progress: None }.right_stream())
 }
 
@@ -70,6 +73,15 @@ fn commands(call: Call, requests: Requests<WatchRequest>) -> Requests<Option<Com
         }
     };
     requests.and_then(move |request| translate(call.clone(), request)).boxed_local()
+}
+
+/// A command for each time that this server becomes isolated, and is about to end the stream.
+fn resume_preparations(call: Call) -> impl Stream<Item = Result<Option<Command>, Status>> {
+    stream::unfold(call, async |call| {
+        call.handle().wait_until(|state| !state.is_isolated()).await;
+        call.handle().wait_until(|state| state.is_isolated()).await;
+        Some((Ok(Some(Command::PrepareResume)), call))
+    })
 }
 
 /// A denial ends the client's watches, so a leader must confirm that a token is invalid. A

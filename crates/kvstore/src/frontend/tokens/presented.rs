@@ -18,8 +18,7 @@ impl Handle {
         let policy = self.login_policy();
         // The boxes keep the future of every call small.
         if let Some(jwt) = &policy.jwt
-            && token.split(|byte| *byte == b'.').count() == 3
-            && !is_issued_jwt(token)
+            && self.is_external_jwt(token)
         {
             return Box::pin(self.jwt_caller(jwt, token)).await;
         }
@@ -34,6 +33,14 @@ impl Handle {
                 None => Caller::Token(digest),
             },
         })
+    }
+
+    /// Whether `token` is a JWT of another issuer, which cannot be checked without a leader.
+    #[must_use]
+    pub fn is_external_jwt(&self, token: &[u8]) -> bool {
+        self.login_policy().jwt.is_some()
+            && token.split(|byte| *byte == b'.').count() == 3
+            && !is_issued_jwt(token)
     }
 
     /// Returns the caller for a call that can last for hours. Later logins displace a shared token

@@ -38,6 +38,9 @@ pub enum Command {
     /// Requests one progress notice for the whole stream, as soon as all watches have caught up. It
     /// is ignored if there is no watch, or if one is compacted or starts in the future.
     RequestProgress,
+    /// The same, but only if the start of a watch has been compacted. A client could not otherwise
+    /// resume that watch if it has had no events.
+    PrepareResume,
     /// Requests a progress notice for each watch that is up to date and had no event since the
     /// previous tick.
     Tick,

@@ -40,6 +40,8 @@ pub(super) struct Stream {
     /// Each command, with the number of the first round that may execute it.
     commands: VecDeque<(u64, Command)>,
     progress_requests: usize,
+    /// The earliest revision at which a watch has started.
+    earliest_start: Revision,
     outbox: VecDeque<Notice>,
     outbox_bytes: u64,
     /// When the front end last looked at the outbox, or the outbox was last empty.
@@ -77,6 +79,7 @@ impl Stream {
             is_sending: false,
             commands: VecDeque::new(),
             progress_requests: 0,
+            earliest_start: Revision(u64::MAX),
             outbox: VecDeque::new(),
             outbox_bytes: 0,
             unread_since: Instant::now(),
@@ -239,6 +242,7 @@ impl Stream {
         let revision = view.revision();
         match command {
             Command::Create(options) => {
+                self.earliest_start = self.earliest_start.min(options.start.unwrap_or(revision));
                 let subject = Subject::read("watch", [options.filter.keys.clone()]);
                 let mut in_flight = InFlight::of(&self.client, &self.access.caller, subject);
                 let created = self.create(turn.key, options, view, turn.index);
@@ -260,7 +264,8 @@ impl Stream {
                     self.push(Notice::Canceled(id, revision));
                 }
             }
-            Command::RequestProgress => {
+            Command::PrepareResume if view.check_changes_kept(self.earliest_start).is_ok() => {}
+            Command::RequestProgress | Command::PrepareResume => {
                 self.progress_requests = COMMANDS_MAX.min(self.progress_requests + 1);
             }
             Command::Tick => {

@@ -28,6 +28,7 @@ impl<R: Requester> Service<R> {
         from: Member,
         message: ForwardMessage,
     ) {
+        self.prober.on_message(host, from);
         match message {
             ForwardMessage::Request { attempt, caller, timeout_ms, operation } => {
                 match self.check_forwarded(host, from, operation) {
