@@ -36,7 +36,26 @@ def watch():
         time.sleep(1)
 
 
+def hold_lease(key):
+    client = connect()
+    lease = client.lease(5)
+    client.put(key, "", lease)
+
+    def refresh():
+        while True:
+            time.sleep(5 / 3)
+            try:
+                lease.refresh()
+            except Exception:  # noqa: BLE001
+                traceback.print_exc()
+
+    threading.Thread(target=refresh, daemon=True).start()
+    return True
+
+
 def work(client, key):
+    if key.startswith("lease/"):
+        return hold_lease(key)
     lease = client.lease(60)
     client.put(key, "1", lease)
     lease.refresh()

@@ -5,6 +5,7 @@ import io.etcd.jetcd.op.CmpTarget;
 import io.etcd.jetcd.op.Op;
 import io.etcd.jetcd.options.PutOption;
 import io.etcd.jetcd.options.WatchOption;
+import io.etcd.jetcd.support.Observers;
 import java.nio.charset.StandardCharsets;
 import java.util.Arrays;
 import java.util.Scanner;
@@ -12,8 +13,7 @@ import java.util.Scanner;
 /** The jetcd client of the suite client-faults, which describes its protocol. */
 final class FaultClient {
     public static void main(String[] args) {
-        var client = Client.builder().user(bytes("root")).password(bytes(args[0]))
-            .endpoints(Arrays.copyOfRange(args, 1, args.length)).build();
+        var client = connect(args);
         client.getWatchClient().watch(
             bytes("watched"),
             WatchOption.builder().withRevision(1).build(),
@@ -21,12 +21,28 @@ final class FaultClient {
             (Throwable error) -> System.err.println(error));
         for (var keys = new Scanner(System.in); keys.hasNextLine(); ) {
             try {
-                System.out.println(work(client, bytes(keys.nextLine())) ? "ok" : "failed");
+                var key = bytes(keys.nextLine());
+                var isLease = key.startsWith(bytes("lease/"));
+                var worked = isLease ? holdLease(connect(args), key) : work(client, key);
+                System.out.println(worked ? "ok" : "failed");
             } catch (Exception error) {
                 System.err.println(error);
                 System.out.println("failed");
             }
         }
+    }
+
+    private static Client connect(String[] args) {
+        return Client.builder().user(bytes("root")).password(bytes(args[0]))
+            .endpoints(Arrays.copyOfRange(args, 1, args.length)).build();
+    }
+
+    private static boolean holdLease(Client client, ByteSequence key) throws Exception {
+        long lease = client.getLeaseClient().grant(5).get().getID();
+        client.getLeaseClient().keepAlive(lease, Observers.observer(_ -> {}));
+        var option = PutOption.builder().withLeaseId(lease).build();
+        client.getKVClient().put(key, bytes(""), option).get();
+        return true;
     }
 
     private static boolean work(Client client, ByteSequence key) throws Exception {

@@ -1,11 +1,13 @@
 // Command client-faults checks that client libraries keep working through faults.
 //
 //	client-faults NGINX NAME=COMMAND...
+//	client-faults -partition NAME=COMMAND...
 //
 // Each command gets root's password and the URLs as arguments. It watches the key "watched" from
 // revision 1 and prints the version of each event, or "reopened" if its library has given up. For
 // each key on its standard input, it uses a lease, a put and a transaction, and prints "ok" or
-// "failed".
+// "failed". For a key that starts with "lease/", it instead opens another client, which puts the key
+// with a lease of 5 s and keeps that alive.
 package main
 
 import (
@@ -46,7 +48,7 @@ func main() {
 		if _, err := key.WriteString(cluster.RootPassword); err != nil {
 			return err
 		}
-		return suite.WithCluster(cluster.Options{
+		options := cluster.Options{
 			System: system, Auth: true, TokenTTL: time.Hour,
 			EtcdFlags: []string{
 				"--grpc-keepalive-interval=2s", "--grpc-keepalive-timeout=2m",
@@ -56,7 +58,11 @@ func main() {
 				"http": {`keepalive_interval = "2s"`, `keepalive_timeout = "2m"`},
 				"raft": {`snapshot_every = "1MiB"`},
 			},
-		}, run)
+		}
+		if os.Args[1] == "-partition" {
+			return runPartitions(options)
+		}
+		return suite.WithCluster(options, run)
 	})
 }
 

@@ -9,15 +9,20 @@ import (
 	"fmt"
 	"log"
 	"os"
+	"strings"
 	"time"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 )
 
-func main() {
-	client, err := clientv3.New(clientv3.Config{
+func connect() (*clientv3.Client, error) {
+	return clientv3.New(clientv3.Config{
 		Username: "root", Password: os.Args[1], Endpoints: os.Args[2:], DialTimeout: time.Minute,
 	})
+}
+
+func main() {
+	client, err := connect()
 	if err != nil {
 		log.Fatal(err)
 	}
@@ -43,7 +48,26 @@ func watch(client *clientv3.Client) {
 	log.Fatal("the watch has ended: ", err)
 }
 
+func holdLease(key string) error {
+	client, err := connect()
+	if err != nil {
+		return err
+	}
+	lease, err := client.Grant(context.Background(), 5)
+	if err != nil {
+		return err
+	}
+	if _, err := client.KeepAlive(context.Background(), lease.ID); err != nil {
+		return err
+	}
+	_, err = client.Put(context.Background(), key, "", clientv3.WithLease(lease.ID))
+	return err
+}
+
 func work(client *clientv3.Client, key string) error {
+	if strings.HasPrefix(key, "lease/") {
+		return holdLease(key)
+	}
 	ctx, cancel := context.WithTimeout(context.Background(), 20*time.Second)
 	defer cancel()
 	lease, err := client.Grant(ctx, 60)

@@ -1,7 +1,8 @@
 // Command kubernetes tests kube-apiserver and kube-controller-manager on three servers of each
 // target, with and without the watch cache. With -kubeadm it tests the certificates of kubeadm.
 // With -scenario it tests kubeadm's static Pods, or the migration from etcd, on three nodes,
-// a restore from a continuous backup, the quota of a prefix, or the load of a large cluster.
+// a restore from a continuous backup, the quota of a prefix, partitions, or the load of a large
+// cluster.
 package main
 
 import (
@@ -24,7 +25,7 @@ var (
 	quick   = flag.Bool("quick", false, "use fewer objects, and do not limit the write pause")
 	kubeadm = flag.Bool("kubeadm", false, "use mutual TLS with kubeadm's certificates")
 
-	scenario = flag.String("scenario", "", "backup, quota, load, or manifest or migration (see kubernetes/nodes.sh)")
+	scenario = flag.String("scenario", "", "backup, quota, load, partition, or manifest or migration (see kubernetes/nodes.sh)")
 	ballast  = flag.Int("ballast-mb", 0, "megabytes of other keys for the migration")
 	seed     = flag.Uint64("seed", 1, "seed for -prepare; 0 prepares all members, and damages nothing")
 	kubelet  = flag.String("kubelet", "", "run the static Pods of the node with this directory")
@@ -93,6 +94,8 @@ func main() {
 			_, err := loadVariant.run(system)
 			return err
 		})
+	case *scenario == "partition":
+		shared.Main(runPartitions)
 	case *scenario != "":
 		log.Fatalf("unknown scenario %q", *scenario)
 	default:

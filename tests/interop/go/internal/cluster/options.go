@@ -47,6 +47,8 @@ type Options struct {
 	ProgressInterval time.Duration
 	// ClientCompaction turns off kvctl's automatic compaction. etcd has none by default.
 	ClientCompaction bool
+	// EtcdTiming gives kvctl the heartbeat and the election timeout of etcd's default flags.
+	EtcdTiming bool
 	// TLS applies to all addresses. The default is plaintext.
 	TLS TLSMode
 	// Issuer provides the certificates for TLS. By default they are generated.
@@ -140,6 +142,9 @@ func (c *Cluster) kvctlConfig() string {
 	tables := map[string][]string{"node": {fmt.Sprintf("data = %q", c.dir+"/{id}")}}
 	if c.options.NoFsync {
 		tables["raft"] = []string{`fsync = "unsafe-never"`}
+	}
+	if c.options.EtcdTiming {
+		tables["raft"] = append(tables["raft"], `heartbeat = "100ms"`, `election = "1s..2s"`)
 	}
 	if interval := c.options.ProgressInterval; interval > 0 {
 		tables["http"] = []string{fmt.Sprintf(`watch_progress = "%dms"`, interval.Milliseconds())}

@@ -17,6 +17,12 @@ import (
 var OfDisks = []Fault{
 	{"power-loss", (*Injector).powerLoss},
 	{"slow-disk", (*Injector).slowDisk},
+	{"slow-follower-disk", func(in *Injector, r roles) error {
+		return in.slowDisks("300ms", r.follower)
+	}},
+	{"slow-all-disks", func(in *Injector, r roles) error {
+		return in.slowDisks("1200ms", r.leader, r.follower, r.other)
+	}},
 	{"failing-disk", (*Injector).failingDisk},
 	{"full-disk", (*Injector).fullDisk},
 }
@@ -45,6 +51,16 @@ func (in *Injector) slowDisk(r roles) error {
 		in.hold()
 		return nil
 	})
+}
+
+// slowDisks delays the syncs of all given members at once, for longer than an election takes.
+func (in *Injector) slowDisks(delay string, members ...int) error {
+	if len(members) == 0 {
+		time.Sleep(2 * time.Second)
+		in.hold()
+		return nil
+	}
+	return in.delaySyncs(members[0], delay, func() error { return in.slowDisks(delay, members[1:]...) })
 }
 
 // delaySyncs runs during once a sync of the member has been delayed.

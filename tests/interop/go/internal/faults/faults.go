@@ -41,6 +41,7 @@ var Basic = []Fault{
 	{"isolate-follower", func(in *Injector, r roles) error {
 		return in.partition(append(both(r.follower, r.leader), both(r.follower, r.other)...)...)
 	}},
+	{"long-isolation", (*Injector).longIsolation},
 	{"kill-all", func(in *Injector, r roles) error {
 		return in.kill(r.leader, r.follower, r.other)
 	}},
@@ -147,8 +148,8 @@ func (in *Injector) partition(links ...link) error {
 
 // isolateLeader lasts until the others have a new leader, which proves that partitions work.
 func (in *Injector) isolateLeader(r roles) error {
-	in.Links.block(append(both(r.leader, r.follower), both(r.leader, r.other)...)...)
-	defer in.Links.block()
+	in.Links.Isolate(r.leader)
+	defer in.Links.Heal()
 	for deadline := time.Now().Add(time.Minute); time.Now().Before(deadline); {
 		leader, err := in.Cluster.Leader()
 		if err != nil || leader != r.leader {
@@ -158,6 +159,22 @@ func (in *Injector) isolateLeader(r roles) error {
 		time.Sleep(100 * time.Millisecond)
 	}
 	return errors.New("the majority did not elect a new leader")
+}
+
+// longIsolation lasts until the member has refused calls for a while. The proxies then deliver the
+// writes that it has forwarded before, so a wrong refusal would cause a second application.
+func (in *Injector) longIsolation(r roles) error {
+	for _, member := range []int{r.follower, r.leader} {
+		in.Links.Isolate(member)
+		time.Sleep(1500 * time.Millisecond)
+		in.hold()
+		err := waitFor("traffic on a blocked link", in.Links.hasHeldData.Load)
+		in.Links.Heal()
+		if err = errors.Join(err, in.Cluster.WaitHealthy()); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 func both(a, b int) []link { return []link{{a, b}, {b, a}} }

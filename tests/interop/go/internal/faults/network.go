@@ -1,13 +1,15 @@
 package faults
 
 import (
+	"encoding/binary"
+	"errors"
 	"fmt"
 	"io"
 	"net"
 	"os"
-	"strings"
 	"sync"
 	"sync/atomic"
+	"syscall"
 
 	"kvctl/interop/internal/cluster"
 )
@@ -48,6 +50,18 @@ func (n *Network) block(links ...link) {
 	}
 	n.changed.Broadcast()
 }
+
+// Isolate blocks all traffic between a member and its peers, until Heal.
+func (n *Network) Isolate(member int) {
+	var links []link
+	for peer := range n.cluster.Load().Size() {
+		links = append(links, both(member, peer)...)
+	}
+	n.block(links...)
+}
+
+// Heal opens all links.
+func (n *Network) Heal() { n.block() }
 
 // Close stops the proxies.
 func (n *Network) Close() {
@@ -107,24 +121,28 @@ func (n *Network) copy(to io.WriteCloser, from io.Reader, direction func() link)
 func (n *Network) waitUntilOpen(direction func() link) {
 	n.changed.L.Lock()
 	defer n.changed.L.Unlock()
-	for len(n.blocked) > 0 && n.blocked[direction()] {
+	if len(n.blocked) == 0 {
+		return
+	}
+	// The first lookup of the source must not delay other connections.
+	n.changed.L.Unlock()
+	l := direction()
+	n.changed.L.Lock()
+	for n.blocked[l] {
 		n.hasHeldData.Store(true)
 		n.changed.Wait()
 	}
 }
 
 // source returns the member that opened a connection. All loopback connections have the same
-// source address, so it finds the socket in /proc and then the process that owns it.
+// source address, so it finds the socket and then the process that owns it.
 func (n *Network) source(connection net.Conn) int {
 	c := n.cluster.Load()
-	table, _ := os.ReadFile("/proc/net/tcp")
-	local, remote := procAddress(connection.RemoteAddr()), procAddress(connection.LocalAddr())
-	_, row, found := strings.Cut(string(table), local+" "+remote)
-	if !found {
+	inode, err := inodeOfDialer(connection)
+	if err != nil {
 		return notMember
 	}
-	row, _, _ = strings.Cut(row, "\n")
-	socket := "socket:[" + strings.Fields(row)[6] + "]"
+	socket := fmt.Sprintf("socket:[%d]", inode)
 	for member := range c.Size() {
 		dir := fmt.Sprintf("/proc/%d/fd/", c.Pid(member))
 		files, _ := os.ReadDir(dir)
@@ -137,9 +155,42 @@ func (n *Network) source(connection net.Conn) int {
 	return notMember
 }
 
-// procAddress formats an address as /proc/net/tcp does on a little-endian machine.
-func procAddress(address net.Addr) string {
-	tcp := address.(*net.TCPAddr)
-	ip := tcp.IP.To4()
-	return fmt.Sprintf("%02X%02X%02X%02X:%04X", ip[3], ip[2], ip[1], ip[0], tcp.Port)
+// inodeOfDialer asks the kernel for the other socket of a loopback connection; see sock_diag(7).
+// Reading /proc/net/tcp would be too slow for etcd, which opens a connection for many keep-alives.
+func inodeOfDialer(connection net.Conn) (uint32, error) {
+	const sockDiagByFamily, inodeOffset = 20, syscall.NLMSG_HDRLEN + 68
+	fd, err := syscall.Socket(syscall.AF_NETLINK, syscall.SOCK_RAW|syscall.SOCK_CLOEXEC, syscall.NETLINK_INET_DIAG)
+	if err != nil {
+		return 0, err
+	}
+	defer syscall.Close(fd)
+	request := struct {
+		header           syscall.NlMsghdr
+		family, protocol uint8
+		_                [6]byte
+		ports            [2][2]byte
+		addresses        [2][16]byte
+		_                uint32
+		cookie           int64
+	}{family: syscall.AF_INET, protocol: syscall.IPPROTO_TCP, cookie: -1}
+	request.header = syscall.NlMsghdr{
+		Len: uint32(binary.Size(request)), Type: sockDiagByFamily, Flags: syscall.NLM_F_REQUEST,
+	}
+	for i, address := range []net.Addr{connection.RemoteAddr(), connection.LocalAddr()} {
+		tcp := address.(*net.TCPAddr)
+		binary.BigEndian.PutUint16(request.ports[i][:], uint16(tcp.Port))
+		copy(request.addresses[i][:], tcp.IP.To4())
+	}
+	encoded, err := binary.Append(nil, binary.NativeEndian, request)
+	if err == nil {
+		_, err = syscall.Write(fd, encoded)
+	}
+	response := make([]byte, 1024)
+	if err == nil {
+		_, err = syscall.Read(fd, response)
+	}
+	if err == nil && binary.NativeEndian.Uint16(response[4:]) != sockDiagByFamily {
+		err = errors.New("the kernel has no such socket")
+	}
+	return binary.NativeEndian.Uint32(response[inodeOffset:]), err
 }
