@@ -220,6 +220,10 @@ impl World {
         if is_another && !come_together {
             return;
         }
+        // The power fails in that sync, after the server has applied its entries.
+        if rng.permille(500) && self.plan.faults.every(FaultKind::TornWrite).is_some() {
+            self.servers[server].disk.inject(0, Some(OperationKind::SyncData), Fault::PowerOff);
+        }
         self.servers[server].slow_down(lasts, now + lasts);
         for time in 0..TIMES {
             self.plan_in(lasts * time / (4 * TIMES), Happening::Flood(commands));

@@ -18,6 +18,9 @@ pub struct Config {
     pub election_ticks_min: u32,
     /// The longest election timeout, in ticks.
     pub election_ticks_max: u32,
+    /// For how many election timeouts a voter with a higher priority must be healthy before it gets
+    /// the leadership, unless it has recently lost it.
+    pub priority_wait_timeouts: u32,
     /// One command, in bytes. A replica lowers it to what its log takes as a record.
     pub command_bytes_max: u64,
     /// Entries in one message, in bytes.
@@ -67,6 +70,7 @@ impl Config {
             heartbeat_ticks: Self::TICKS_PER_HEARTBEAT,
             election_ticks_min: 10 * Self::TICKS_PER_HEARTBEAT,
             election_ticks_max: 20 * Self::TICKS_PER_HEARTBEAT,
+            priority_wait_timeouts: 10,
             command_bytes_max: 2 << 20,
             message_bytes_max: 1 << 20,
             in_flight_bytes_min: 2 << 20,

@@ -143,6 +143,7 @@ impl Node {
             if state_machine == StateMachineStatus::Intact { base.index } else { Index(0) };
         let mut node = Self {
             snapshots: Snapshots::restore(&config, snapshot, state_machine, seed),
+            priorities: super::election::Priorities::new(&config),
             config,
             random: Random::new(seed),
             hard_state,
@@ -162,7 +163,6 @@ impl Node {
             applying: applied,
             applied,
             last_leader: None,
-            priorities: Default::default(),
             free_bytes: u64::MAX,
             space: SpaceState::default(),
             refused_proposal_bytes: None,

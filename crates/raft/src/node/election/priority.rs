@@ -11,15 +11,14 @@
 
 use std::collections::BTreeMap;
 
-use crate::node::Node;
 use crate::node::events::{Event, TransferReason};
 use crate::node::message::Message;
 use crate::node::replication::ProgressState;
 use crate::node::role::{Leader, Role};
 use crate::node::types::{Index, Member};
+use crate::node::{Config, Node};
 
-/// For how many election timeouts a voter must be healthy, at least and at most.
-const WAIT_TIMEOUTS_MIN: u32 = 10;
+/// For how many election timeouts a voter must be healthy at most.
 const WAIT_TIMEOUTS_MAX: u32 = 2 * STABLE_TIMEOUTS;
 
 /// A member that has led for so many election timeouts is not flapping.
@@ -29,6 +28,7 @@ const STABLE_TIMEOUTS: u32 = 300;
 #[derive(Clone, Debug, Default)]
 pub(in crate::node) struct Priorities {
     own: u8,
+    wait_min: u32,
     /// Counts the ticks of an election timeout.
     ticks: u32,
     /// The latest leader, and for how many election timeouts it has been that.
@@ -50,8 +50,13 @@ pub(in crate::node) struct Contender {
 }
 
 impl Priorities {
+    pub(in crate::node) fn new(config: &Config) -> Self {
+        let wait_min = config.priority_wait_timeouts.clamp(1, WAIT_TIMEOUTS_MAX);
+        Self { wait_min, ..Self::default() }
+    }
+
     fn wait_of(&self, member: Member) -> u32 {
-        self.waits.get(&member).copied().unwrap_or(WAIT_TIMEOUTS_MIN)
+        self.waits.get(&member).copied().unwrap_or(self.wait_min)
     }
 
     /// `member` has lost the leadership after so many election timeouts, or has failed to take it.
