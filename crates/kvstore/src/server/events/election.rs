@@ -142,7 +142,7 @@ pub(super) fn stepped_down(term: Term, reason: StepDown) -> Record {
 
 pub(super) fn transfer_planned(to: NodeId, wait: Duration) -> Record {
     let seconds = wait.as_secs_f64().ceil();
-    event("transfer-planned").field("to", to).field("wait_ms", wait).group(to.to_string()).line(
+    event("transfer-planned").field("to", to).field("wait_ms", wait).line(
         "priority",
         format!("{to} has a higher priority, and will lead if it stays healthy for {seconds} s"),
     )
@@ -164,10 +164,9 @@ pub(super) fn transfer_begun(to: NodeId, reason: TransferReason) -> Record {
 }
 
 pub(super) fn transfer_timed_out(to: NodeId) -> Record {
-    event("keeps-leading").field("to", to).line(
-        "transfer",
-        format!("timed out: {to} did not become leader within an election timeout"),
-    )
+    event("keeps-leading")
+        .field("to", to)
+        .line("transfer", format!("timed out: {to} did not become leader in time"))
 }
 
 pub(super) fn writes_resumed(term: u64, stopped: Duration) -> Record {
