@@ -47,6 +47,11 @@ pub(crate) fn trials() -> Vec<Trial> {
         trial("stalls::a_follower_whose_disk_hangs_serves", trace, slow_disks::hung_follower),
         trial("stalls::slow_disks_keep_and_elect_a_leader", trace, slow_disks::all_slow),
         trial(
+            "stalls::a_hung_disk_sends_clients_away",
+            trace,
+            slow_disks::hung_leader_sends_clients_away,
+        ),
+        trial(
             "stalls::a_slow_disk_is_named_and_logged_once",
             trace,
             diagnosis::slow_and_hanging_disk,

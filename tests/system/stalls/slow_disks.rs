@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use verify::cluster::{Cluster, eventually};
+use verify::http::{Gateway, http2};
 
 use super::{LIMIT, Tracer, number_of, register, started_with_disk};
 
@@ -35,6 +36,25 @@ pub(super) fn hung_follower() {
     cluster.wait_until_level(LIMIT);
 }
 
+/// The former leader cannot store the term of its successor, so it can serve no client.
+pub(super) fn hung_leader_sends_clients_away() {
+    let extra = format!("{}[wal]\ndisk = \"thread\"\n", super::PRODUCT_TIMING);
+    let mut cluster = Cluster::with(super::KVCTL, &super::Settings { extra, ..Default::default() });
+    cluster.servers().iter().for_each(|server| cluster.add_http_address(server.id()));
+    cluster.start_all();
+    let (register, leader) = (register(&cluster), cluster.leader());
+    let health = |wanted: &[u8]| {
+        eventually("a change of the gRPC health", 2 * LIMIT, || {
+            (grpc_health(Gateway::of(cluster.server(&leader)))? == wanted).then_some(())
+        });
+    };
+    let tracer = delay_syncs(&cluster, &leader, 10 * LIMIT);
+    health(b"\x08\x02");
+    tracer.detach();
+    health(b"\x08\x01");
+    register.stop();
+}
+
 pub(super) fn all_slow() {
     let mut cluster = started_with_disk("auto");
     let register = register(&cluster);
@@ -49,4 +69,20 @@ pub(super) fn all_slow() {
     register.wait_for_write();
     drop(tracers);
     register.stop();
+}
+
+/// The message with which a server responds to a gRPC health check.
+fn grpc_health(gateway: Gateway) -> Option<bytes::Bytes> {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().ok()?;
+    let check = async {
+        let stream = tokio::net::TcpStream::connect(gateway.address).await.ok()?;
+        let request = http::Request::post("http://any.test/grpc.health.v1.Health/Check");
+        let request = request.header("content-type", "application/grpc").body(()).ok()?;
+        let mut client = http2::connect(stream).await.ok()?.ready().await.ok()?;
+        let (response, mut body) = client.send_request(request, false).ok()?;
+        body.send_data(http2::frame(b""), true).ok()?;
+        let chunk = http2::next_chunk(response.await.ok()?.body_mut()).await?.ok()?;
+        http2::take_message(&mut chunk.into())
+    };
+    runtime.block_on(async { tokio::time::timeout(LIMIT, check).await.ok()? })
 }

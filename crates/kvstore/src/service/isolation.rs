@@ -1,5 +1,6 @@
 //! Detects that this server is isolated: it hears neither a leader nor a quorum of the voters.
-//! Front ends then send its clients to the other members.
+//! Front ends then send its clients to the other members. They do the same while a hung disk keeps
+//! this server from following its leader.
 //!
 //! Followers exchange no messages, so a failed leader and a partition look the same at first. A
 //! server whose leader is silent therefore probes all voters. During an election they respond,
@@ -74,7 +75,8 @@ impl Prober {
         (now, election_timeout): (Duration, Duration),
         events: &[Event],
     ) {
-        let Some(node) = host.node().filter(|node| !hears_leader(node)) else {
+        let Some(node) = host.node().filter(|it| !hears_leader(it) || it.is_stalled_by_disk())
+        else {
             if self.round > 0 {
                 *self = Prober::default();
             }
@@ -89,7 +91,8 @@ impl Prober {
         let (me, configuration) = (node.me(), node.configuration());
         let silent_rounds = |member| self.round - self.heard.get(&member).map_or(1, |it| *it);
         let is_heard = |member| member == me || silent_rounds(member) < SILENT_ROUNDS_MAX;
-        self.isolated_rounds = match configuration.quorum().has(|voter| is_heard(voter.member)) {
+        let hears_quorum = configuration.quorum().has(|voter| is_heard(voter.member));
+        self.isolated_rounds = match hears_quorum && !node.is_stalled_by_disk() {
             true => None,
             false => Some(self.isolated_rounds.unwrap_or(0).saturating_add(starts_round.into())),
         };
