@@ -6,6 +6,7 @@ import (
 	"io"
 	"math/rand/v2"
 	"net/http"
+	"slices"
 	"strings"
 	"time"
 
@@ -53,6 +54,10 @@ func newRound(system cluster.System, number uint64, chosen []faults.Fault, rando
 	r := round{profile: profiles[number%3], ioThreads: number % 2 * 2, faults: chosen, random: random}
 	// etcd's tests use the short timeout. Only the long one lets a server retry after an election.
 	r.timeout = []time.Duration{200 * time.Millisecond, 3 * time.Second}[random.IntN(2)]
+	// Otherwise every write would time out and yet be applied, which Porcupine cannot check in time.
+	if slices.ContainsFunc(chosen, func(f faults.Fault) bool { return f.Name == "slow-all-disks" }) {
+		r.timeout = 10 * time.Second
+	}
 	// The traffic has so few keys that only a server without a cache reads files often.
 	r.cache = []string{"0KiB", "1MiB"}[random.IntN(2)]
 	r.options = cluster.Options{
