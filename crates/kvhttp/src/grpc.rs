@@ -20,9 +20,9 @@ use crate::body::RequestBody;
 use crate::errors;
 use crate::metrics::CallCounts;
 use crate::rpc::{
-    Chunks, Credentials, Encoded, Encoding, Gzip, Metadata, Output, RequestSource, Reservation,
-    ResponseAborted, Route, Routes, STREAM_MESSAGE_BYTES_MAX, WhenIsolated, Worker, dispatch,
-    isolation, message_too_large,
+    Chunks, Credentials, Encoded, Encoding, Gzip, Metadata, Output, Replies, RequestSource,
+    Reservation, ResponseAborted, Route, Routes, STREAM_MESSAGE_BYTES_MAX, WhenIsolated, Worker,
+    dispatch, isolation, message_too_large,
 };
 use crate::sender::{Responder, Sender};
 
@@ -98,23 +98,7 @@ pub(crate) async fn serve(
     let mut sender = responder.start(response)?;
     let result = match output {
         Output::One(message) => send(worker, &mut sender, message).await?,
-        Output::Many(mut replies) => loop {
-            let result = match sender.unless_reset(pin!(replies.next())).await? {
-                Some(Ok(message)) => {
-                    let Ok(result) = send(worker, &mut sender, message).await else {
-                        drop(replies);
-                        sender.unless_reset(pin!(sleep(RESET_DELAY))).await?;
-                        return Err(ResponseAborted);
-                    };
-                    result
-                }
-                Some(Err(status)) => Err(status),
-                None => break Ok(()),
-            };
-            if result.is_err() {
-                break result;
-            }
-        },
+        Output::Many(replies) => send_all(worker, &mut sender, replies).await?,
     };
     count_as(result.as_ref().map_or_else(Status::code, |()| Code::Ok));
     let mut trailers = HeaderMap::new();
@@ -126,6 +110,29 @@ pub(crate) async fn serve(
         Err(status) => status.add_header(&mut trailers).map_err(|_| ResponseAborted)?,
     }
     sender.end_with(trailers)
+}
+
+/// Sends the messages of a stream, and returns the status that ends it.
+async fn send_all(
+    worker: &Rc<Worker>,
+    sender: &mut Sender,
+    mut replies: Replies,
+) -> Result<Result<(), Status>, ResponseAborted> {
+    loop {
+        let message = match sender.unless_reset(pin!(replies.next())).await? {
+            Some(Ok(message)) => message,
+            Some(Err(status)) => return Ok(Err(status)),
+            None => return Ok(Ok(())),
+        };
+        let Ok(result) = send(worker, sender, message).await else {
+            drop(replies);
+            sender.unless_reset(pin!(sleep(RESET_DELAY))).await?;
+            return Err(ResponseAborted);
+        };
+        if result.is_err() {
+            return Ok(result);
+        }
+    }
 }
 
 /// Like [`errors::resumable`], for a login. The Go client logs in before it opens a stream, and
