@@ -449,8 +449,7 @@ impl Server {
         let loaded = loaded.map_err(StartError::DataDir)?;
         let mut config = Config::new(data_dir.identity().member, data_dir.identity().boot);
         config.nonce = data_dir.identity().nonce;
-        // Few runs are calm for longer.
-        config.priority_wait_timeouts = 1;
+        config.priority_wait_timeouts = 1; // Few runs are calm for longer.
         plan.limits.apply_to(&mut config);
         let replica = Replica::new(config, loaded, seed);
         let mut replica = replica.map_err(|error| StartError::Restore(error.to_string()))?;

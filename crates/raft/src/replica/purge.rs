@@ -45,8 +45,8 @@ pub enum PurgeStep {
 pub(super) struct Purge {
     /// A request is served by the next run, because the current one may have passed its data.
     is_requested: bool,
-    /// The commit index at the latest request. Entries that still wait for the disk would be written
-    /// to the next segment and survive the purge, so it begins only when this index is durable.
+    /// The commit index at the latest request. Entries that still wait for the disk would go to
+    /// the next segment and survive the purge, so it begins only when this index is durable.
     committed: Index,
     run: Option<Run>,
 }

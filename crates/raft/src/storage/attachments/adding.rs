@@ -134,7 +134,7 @@ mod tests {
             attachments.add(&vec![7; 4 << 20]).unwrap();
             disk.count(Some(wal::sim_disk::OperationKind::SyncData))
         };
-        assert_eq!([0, 30, 300, 60_000].map(syncs), [16, 16, 2, 1]);
+        assert_eq!([0, 30, 40, 60_000].map(syncs), [4, 4, 2, 1]);
     }
 
     #[test]
