@@ -258,7 +258,8 @@ fn status_lists_every_member_and_marks_the_leader() {
             "history",
             "members",
             "differing_settings",
-            "feature_level_held_by"
+            "feature_level_held_by",
+            "slow"
         ]
     );
     assert_eq!((&status["cluster"], &status["revision"]), (&json!("test"), &json!(2)));
