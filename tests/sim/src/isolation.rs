@@ -10,6 +10,9 @@ use crate::check::Broken;
 /// A partitioned server reports its isolation within this time, however its clock drifts.
 const NOTICE_MAX: u64 = 1000 * MILLISECOND;
 
+/// A leader whose disk has recently stalled waits up to four more election timeouts for its quorum.
+const STALLED_LEADER_EXTRA: u64 = 2200 * MILLISECOND;
+
 /// The report ends within this time after the partition, which includes new connections.
 const RECOVERY_MAX: u64 = 10 * SECOND;
 
@@ -45,8 +48,10 @@ impl World {
             let node = world.servers[server].node();
             node.is_some_and(|it| !it.configuration().quorum().has(|voter| voter.member == it.me()))
         };
+        let leads = self.servers[server].process.as_ref().is_some_and(|it| it.leads());
+        let deadline = begin + NOTICE_MAX + if leads { STALLED_LEADER_EXTRA } else { 0 };
         while needs_peers(self) && !self.is_isolated(server) {
-            if self.now() > begin + NOTICE_MAX {
+            if self.now() > deadline {
                 let what = format!("s{} is partitioned: {}", server + 1, self.describe());
                 return self.checks.switches.judge(Err(Broken::new("isolation is noticed", what)));
             }
