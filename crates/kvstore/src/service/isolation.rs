@@ -119,11 +119,13 @@ fn hears_leader(node: &Node) -> bool {
         || node.leader().is_some() && node.election_timer().is_some_and(is_recent)
 }
 
-/// A request without an effect, to which every member of every release responds. Real attempts are
-/// numbered from 1, so the response belongs to no request.
+/// Real attempts are numbered from 1, so the response to a probe belongs to no request.
+pub(super) const PROBE: Attempt = Attempt { request: 0, number: 0 };
+
+/// A request without an effect, to which every member of every release responds.
 fn probe() -> ForwardMessage {
     ForwardMessage::Request {
-        attempt: Attempt { request: 0, number: 0 },
+        attempt: PROBE,
         caller: Caller::Anonymous,
         timeout_ms: 0,
         operation: ForwardedOperation::Lease(LeaseSubject::List(None)),

@@ -8,6 +8,7 @@ use raft::node::{Index, Member};
 use super::message::{Attempt, ForwardMessage, ForwardedOperation};
 use crate::service::error::ServiceError;
 use crate::service::host::Host;
+use crate::service::isolation::PROBE;
 use crate::service::proposal::Proposal;
 use crate::service::refusal;
 use crate::service::request::{Admin, Operation, Request, Requester, Routing, TIMEOUT_MAX};
@@ -30,6 +31,11 @@ impl<R: Requester> Service<R> {
     ) {
         self.prober.on_message(host, from);
         match message {
+            // Any response satisfies a probe. A leader would otherwise confirm a read for it.
+            ForwardMessage::Request { attempt: PROBE, .. } => {
+                let refusal = refusal::not_ready(host, "this request is only a probe");
+                respond_to_member(host, (from, PROBE), Err(refusal));
+            }
             ForwardMessage::Request { attempt, caller, timeout_ms, operation } => {
                 match self.check_forwarded(host, from, operation) {
                     Ok(operation) => {
