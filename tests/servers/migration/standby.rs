@@ -141,8 +141,12 @@ fn fail_over_and_return(ca: Option<Ca>) {
             eventually(path, LIMIT, || passes_probe(host, path));
         }
         assert_ne!(sites.warns(host), Some(false));
-        let health = sites.kvctl(host, "health --wait=50s");
-        assert!(health.contains("warning: another cluster with the same name"), "{health}");
+        // The old site is also degraded, because it has lost its learner.
+        let health = format!("-e {} health", gateway(&host.flags).address);
+        eventually("the warning of health", LIMIT, || {
+            let text = sites.machine.kvctl(&health).stdout;
+            text.contains("warning: another cluster with the same name").then_some(())
+        });
         let bundle = sites.kvctl(host, "support-bundle -");
         assert!(bundle.contains("\"kvctl_other_cluster 1\""), "{bundle}");
     }
