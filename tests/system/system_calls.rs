@@ -54,7 +54,8 @@ fn story() {
     // A write to the disk and a sync of it, two messages to followers, their answers, the client's
     // request and its answer; and the waits in between.
     assert!(alone_leader.calls <= 14.0 + wakeups, "{alone_leader:?}");
-    assert!(alone_follower.calls <= 8.0, "{alone_follower:?}");
+    // If a tick passes between two batches, a follower also receives the commit index.
+    assert!(alone_follower.calls <= 9.0, "{alone_follower:?}");
     for price in [alone_leader, alone_follower] {
         assert!(price.syncs <= 1.1, "a batch is synced once on each server: {price:?}");
     }
