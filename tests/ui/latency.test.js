@@ -38,6 +38,8 @@ test("the page shows sync times and round trips, and names a slow link", async (
     return leader === "s1";
   }, "s1 to lead");
   await view.says(/^s1 leads/);
+  // A restarted server has no sync time until it writes an entry.
+  await cluster.kvctl("set", "key", "value");
   for (const id of cluster.ids) await cell(id, "Sync").getByText(/\d ms$/).waitFor();
   await cell("s2", "RTT").getByText(/\d ms$/).waitFor();
 
