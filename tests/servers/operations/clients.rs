@@ -103,6 +103,11 @@ fn a_full_prefix_refuses_only_its_own_growth() {
     // Kubernetes marks an object before it deletes it.
     assert_eq!(put(follower, "a/1", 10_200).0, 200);
     assert_eq!(put(follower, "a/1", 12_000).0, 429);
+    let marked = r#"{"apiVersion":"v1","metadata":{"deletionTimestamp":"2027"}}"#;
+    for (key, padding, status) in [("1", 100_000, 200), ("1", 150_000, 507), ("2", 0, 507)] {
+        let (path, value) = (format!("/v1/kv/a/{key}"), marked.to_owned() + &" ".repeat(padding));
+        assert_eq!(follower.send("PUT", &path, "", &value).finish().0, status, "{key}, {padding}");
+    }
     let alarms = follower.call("/v3/maintenance/alarm", &json!({ "action": "GET" }));
     assert!(alarms["alarms"].is_null(), "{alarms}");
     cluster.sh("kvctl du").expect_output("1 of 1");

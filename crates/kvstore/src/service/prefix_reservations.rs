@@ -62,10 +62,10 @@ impl PrefixReservations {
                 continue;
             }
             let in_flight = self.total(store, prefix);
-            if let Some(limit) = status.exceeded_limit(in_flight, growth.net) {
+            if let Some(limit) = status.exceeded_limit(&writes, in_flight, growth.net) {
                 return Err((prefix.clone(), limit));
             }
-            needs_freed_space |= status.exceeded_limit(in_flight, growth.gross).is_some();
+            needs_freed_space |= status.exceeded_limit(&writes, in_flight, growth.gross).is_some();
             totals.push((prefix.clone(), in_flight.plus(growth.gross)));
         }
         self.totals.extend(totals);

@@ -5,17 +5,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 
 use super::QuotaStatus;
+use super::grace::ValueKind;
 use crate::store::auth::{Caller, Need};
 use crate::store::nested::{NestedTxn, Step};
 use crate::store::{Keys, Mutation, Store};
-
-/// In a full prefix, a write may still add this much to existing keys. Kubernetes marks an object
-/// before it deletes it, which makes it larger.
-const GRACE_BYTES: u64 = 1024;
-
-/// Such writes may exceed the limit by this part of it, and by at least this many bytes.
-const GRACE_DIVISOR: u64 = 4;
-const GRACE_TOTAL_BYTES_MIN: u64 = 64 << 10;
 
 /// A size, and a number of keys.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -42,7 +35,11 @@ pub(crate) enum Limit {
 
 /// What a write may do to the keys that have an enforced quota, for each course that it may take.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct PrefixWrites(Vec<Course>);
+pub(crate) struct PrefixWrites {
+    courses: Vec<Course>,
+    /// The kind with the least grace among the values that it writes.
+    kind: ValueKind,
+}
 
 /// The length of each key's value after one course of a command, or `None` if the key is deleted.
 type Course<K = Bytes> = BTreeMap<K, Option<usize>>;
@@ -69,7 +66,7 @@ impl PrefixWrites {
     /// The most that they add to a prefix, if `store` did not have the keys `absent`.
     pub(crate) fn growth(&self, store: &Store, prefix: &Bytes, absent: &BTreeSet<Bytes>) -> Growth {
         let mut most = Growth::default();
-        for course in &self.0 {
+        for course in &self.courses {
             let (mut gross, mut freed) = (Amount::default(), Amount::default());
             for (key, length) in with_prefix(course, prefix) {
                 let before = store.value_len(key).filter(|_| !absent.contains(key));
@@ -85,31 +82,33 @@ impl PrefixWrites {
 
     /// The keys of `store` that they may delete or shorten.
     pub(crate) fn freed_keys(&self, store: &Store) -> impl Iterator<Item = &Bytes> {
-        let freed = self.0.iter().flatten().filter(|(key, length)| **length < store.value_len(key));
+        let freed =
+            self.courses.iter().flatten().filter(|(key, length)| **length < store.value_len(key));
         freed.map(|(key, _)| key)
     }
 
     pub(crate) fn touches(&self, prefix: &Bytes) -> bool {
-        self.0.iter().any(|course| with_prefix(course, prefix).next().is_some())
+        self.courses.iter().any(|course| with_prefix(course, prefix).next().is_some())
     }
 }
 
 impl QuotaStatus {
     /// The limit that `growth` would exceed, after the writes in flight have added `in_flight`.
-    pub(crate) fn exceeded_limit(&self, in_flight: Amount, growth: Amount) -> Option<Limit> {
+    pub(crate) fn exceeded_limit(
+        &self,
+        writes: &PrefixWrites,
+        in_flight: Amount,
+        growth: Amount,
+    ) -> Option<Limit> {
         let keys = self.keys + in_flight.keys + growth.keys;
         if let Some(keys_max) = self.quota.keys_max.filter(|max| growth.keys > 0 && keys > *max) {
             return Some(Limit::Keys(keys_max));
         }
         let bytes_max = self.quota.bytes_max.filter(|_| growth.bytes > 0)?;
         // An operator may set a quota below what the prefix uses, and then start to delete.
-        let limit = match growth.keys == 0 && growth.bytes <= GRACE_BYTES {
-            true => {
-                let base = bytes_max.max(self.bytes_when_set);
-                base.saturating_add((base / GRACE_DIVISOR).max(GRACE_TOTAL_BYTES_MIN))
-            }
-            false => bytes_max,
-        };
+        let base = bytes_max.max(self.bytes_when_set);
+        let grace = writes.kind.grace_bytes(growth.bytes, base).filter(|_| growth.keys == 0);
+        let limit = grace.map_or(bytes_max, |grace| base.saturating_add(grace));
         (self.bytes + in_flight.bytes + growth.bytes > limit).then_some(Limit::Bytes(bytes_max))
     }
 }
@@ -142,7 +141,9 @@ impl Store {
             let covered = lengths.into_iter().filter(|(key, _)| is_covered(key));
             covered.map(|(key, it)| (Bytes::copy_from_slice(key), it)).collect::<Course>()
         });
-        Some(PrefixWrites(covered.filter(|course| !course.is_empty()).collect()))
+        let courses = Vec::from_iter(covered.filter(|course| !course.is_empty()));
+        let kind = if courses.is_empty() { None } else { value_kind(mutation) };
+        Some(PrefixWrites { courses, kind: kind.unwrap_or_default() })
     }
 
     pub(crate) fn enforced_quotas(&self) -> impl Iterator<Item = &QuotaStatus> {
@@ -167,6 +168,18 @@ impl Store {
             }
         }
         vec![longest]
+    }
+}
+
+fn value_kind(mutation: &Mutation<'_>) -> Option<ValueKind> {
+    let kind = |step: &Step| match step {
+        Step::Put { value: Some(value), .. } => Some(ValueKind::of(value)),
+        _ => None,
+    };
+    match mutation {
+        Mutation::Put(_, value, _) => Some(ValueKind::of(value)),
+        Mutation::Txn(txn) => txn.tree.steps().filter_map(kind).min(),
+        _ => None,
     }
 }
 

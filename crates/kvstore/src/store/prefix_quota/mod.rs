@@ -1,8 +1,10 @@
 //! Limits on the keys below a prefix.
 //!
 //! The store only records the limits and counts what they cover (`table.rs`). The leader refuses
-//! writes because of them, before it proposes those writes (`growth.rs`).
+//! writes because of them, before it proposes those writes (`growth.rs`, `grace.rs`).
 
+#[cfg(feature = "service")]
+mod grace;
 #[cfg(feature = "service")]
 mod growth;
 #[cfg(feature = "service")]

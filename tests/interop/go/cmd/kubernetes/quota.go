@@ -12,6 +12,7 @@ import (
 // quotaVariant needs kvctl.
 var quotaVariant = variant{name: "prefix quota", watchCache: true, checks: []check{
 	{"a flood of Secrets ends at their quota", (*suite).floodIntoQuota},
+	{"Pods without a status can be deleted from a full prefix", (*suite).deletePodsInFullPrefix},
 }}
 
 const (
