@@ -40,7 +40,6 @@ mod completion;
 mod context;
 mod credentials;
 mod demo;
-mod destination;
 mod etcd;
 mod exit;
 mod failure;

@@ -3,7 +3,7 @@
 
 use std::future::Future;
 
-use tokio::runtime::{Builder, Handle, Runtime};
+use tokio::runtime::{Builder, Runtime};
 
 use crate::exit::Exit;
 use crate::failure::Failure;
@@ -23,15 +23,6 @@ pub(crate) fn block_on_until_exit(
     future: impl Future<Output = Result<(), Failure>>,
 ) -> Result<(), Failure> {
     std::mem::ManuallyDrop::new(build()?).block_on(future)
-}
-
-/// Starts a runtime on a thread of its own, which runs until the process exits.
-pub(crate) fn background(name: &str) -> Result<Handle, Failure> {
-    let runtime = build()?;
-    let handle = runtime.handle().clone();
-    let run = move || runtime.block_on(std::future::pending::<()>());
-    std::thread::Builder::new().name(name.to_owned()).spawn(run).map_err(cannot_start)?;
-    Ok(handle)
 }
 
 fn build() -> Result<Runtime, Failure> {

@@ -33,14 +33,6 @@ impl StagedFile {
         }
     }
 
-    /// Frees the file's pages in the cache, so that a stream of files reuses the same memory and
-    /// does not displace a server's data. This is only advice, and cannot fail.
-    pub(crate) fn uncached(self) -> StagedFile {
-        #[cfg(target_os = "linux")]
-        let _ = rustix::fs::fadvise(self.file.as_file(), 0, None, rustix::fs::Advice::DontNeed);
-        self
-    }
-
     /// Renames the file, and fails if its path exists.
     pub(crate) fn create(self) -> io::Result<()> {
         self.file.persist_noclobber(&self.path)?;

@@ -2,11 +2,10 @@
 //! holds one line and one read.
 
 use std::io::{self, Read};
-use std::path::Path;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use encoding_rs::{Decoder, DecoderResult, UTF_8};
-use kvstore::config::{ConfigError, ENCODING_REMEDY, read_text};
+use kvstore::config::ENCODING_REMEDY;
 
 const READ_BYTES: usize = 64 << 10;
 const HEAD_BYTES_MAX: usize = 512;
@@ -17,16 +16,6 @@ const UNDECODABLE: u8 = 0xff;
 /// and `copy` on Windows ends them with Ctrl-Z.
 pub(crate) fn is_file_mark(byte: u8) -> bool {
     "\u{feff}\x1a".as_bytes().contains(&byte)
-}
-
-/// Reads a file of keys or credentials. The error names the file.
-pub(crate) fn read_small_file(path: &Path) -> Result<String, String> {
-    read_text(path).map_err(|error| match error {
-        ConfigError::Unreadable { source, .. } => {
-            format!("cannot read {}: {source}", path.display())
-        }
-        error => error.to_string(),
-    })
 }
 
 /// Why a line cannot be read.

@@ -4,14 +4,15 @@ use super::Violation;
 use super::source::Source;
 
 /// For each package of the workspace, the packages of the workspace that it may use.
-const MAY_USE: [(&str, &[&str]); 15] = [
+const MAY_USE: [(&str, &[&str]); 16] = [
     ("crates/wal/", &["wal"]),
     ("crates/raft/", &["wal"]),
     ("crates/etcdfile/", &[]),
     ("crates/kvstore/", &["etcdfile", "raft", "wal"]),
     ("crates/kvhttp/", &["kvstore"]),
     ("crates/migration/", &["etcdfile", "kvhttp", "kvstore", "raft", "wal"]),
-    ("crates/cli/", &["etcdfile", "kvhttp", "kvstore", "migration", "raft", "wal"]),
+    ("crates/archive/", &["kvstore", "raft"]),
+    ("crates/cli/", &["archive", "etcdfile", "kvhttp", "kvstore", "migration", "raft", "wal"]),
     // Some benches put whole clusters to work, with the harness that the suites have.
     ("benches/", &["kvctl", "kvstore", "raft", "verify", "wal"]),
     ("tests/", &["kvctl", "kvhttp", "kvstore", "model", "raft", "tidy", "wal"]),
@@ -24,13 +25,14 @@ const MAY_USE: [(&str, &[&str]); 15] = [
     ("tests/tidy/", &[]),
 ];
 
-const PACKAGES: [&str; 12] = [
+const PACKAGES: [&str; 13] = [
     "wal",
     "raft",
     "kvstore",
     "kvhttp",
     "etcdfile",
     "migration",
+    "archive",
     "kvctl",
     "benches",
     "verify",

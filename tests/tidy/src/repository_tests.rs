@@ -102,7 +102,7 @@ fn no_file_imports_one_that_needs_it() {
     let cycles = |folder| tidy::import_circles(&files, &format!("crates/kvstore/src/{folder}/"));
     let violations: Vec<Violation> =
         ["server", "service", "frontend", "client", "api"].into_iter().flat_map(cycles).collect();
-    let crates = ["cli", "migration", "kvhttp", "kvstore", "etcdfile", "raft", "wal"];
+    let crates = ["cli", "archive", "migration", "kvhttp", "kvstore", "etcdfile", "raft", "wal"];
     let crates = crates.map(|name| format!("crates/{name}/src/"));
     let between_modules = crates.iter().flat_map(|folder| tidy::module_cycles(&files, folder));
     let violations = Vec::from_iter(violations.into_iter().chain(between_modules));

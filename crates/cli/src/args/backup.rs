@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
+use archive::Destination;
 use clap::{ArgGroup, Args, Subcommand};
 use kvstore::Revision;
 
@@ -11,7 +12,6 @@ use super::lease::FenceArgs;
 use super::recovery::SnapshotFormat;
 use super::source::{ReadArchiveArgs, StorageArgs, destination};
 use super::values;
-use crate::destination::Destination;
 use crate::local_time::{self, TimePoint};
 
 /// `backup`.

@@ -3,6 +3,7 @@
 use std::ffi::OsString;
 use std::time::Duration;
 
+use archive::Destination;
 use bytes::Bytes;
 use clap::{Args, ValueEnum};
 use kvstore::store::command::CommandLimits;
@@ -11,7 +12,6 @@ use kvstore::{Keys, List, Revision};
 use super::completes::Completes;
 use super::source::{ReadArchiveArgs, StorageArgs, destination};
 use super::values;
-use crate::destination::Destination;
 use crate::failure::Failure;
 use crate::key_filter::KeyFilter;
 use crate::local_time;

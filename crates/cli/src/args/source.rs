@@ -2,10 +2,9 @@
 
 use std::path::PathBuf;
 
+use archive::{Destination, StorageOptions};
 use clap::Args;
 use clap::builder::{OsStringValueParser, TypedValueParser};
-
-use crate::destination::Destination;
 
 /// How an object store is reached.
 #[derive(Args, Debug)]
@@ -21,13 +20,13 @@ pub(crate) struct StorageArgs {
     pub(crate) instance_role: bool,
 }
 
-impl StorageArgs {
-    pub(crate) fn is_for_s3(&self) -> bool {
-        self.s3_endpoint.is_some() || self.s3_credentials.is_some()
-    }
-
-    pub(crate) fn is_given(&self) -> bool {
-        self.is_for_s3() || self.instance_role
+impl From<&StorageArgs> for StorageOptions {
+    fn from(args: &StorageArgs) -> StorageOptions {
+        StorageOptions {
+            s3_endpoint: args.s3_endpoint.clone(),
+            s3_credentials: args.s3_credentials.clone(),
+            instance_role: args.instance_role,
+        }
     }
 }
 

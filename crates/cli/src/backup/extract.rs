@@ -2,10 +2,10 @@
 
 use std::io::{self, Write};
 
+use archive::{Catalog, Target, restore};
 use kvstore::wire::feed::Moment;
 use serde_json::{Value, json};
 
-use super::replay::{Target, restore};
 use crate::args::ExtractArgs;
 use crate::failure::Failure;
 use crate::local_time::{local, utc};
@@ -15,14 +15,14 @@ use crate::snapshot::{Console, NewSnapshot};
 
 pub(super) async fn run(console: Console, args: ExtractArgs) -> Result<(), Failure> {
     let ExtractArgs { archive, file, keys, rev, time, format } = args;
-    let target = Target::new(rev, time);
+    let target = super::target(rev, time);
     let time = if let Target::Time(time_ms) = target { Some(time_ms) } else { None };
     let signals = Signals::listen()?;
     let output = NewSnapshot::create(&file)?;
     let (directory, progress) = (output.directory(), console.clone());
     let extracting = output.fill((&console, signals), move |writer| {
-        let (replay, moment) =
-            restore((archive.source(), &keys), target, (&directory, &progress), |_| Ok(()))?;
+        let archive = super::open(archive.source(), &keys, &progress)?;
+        let (replay, moment) = restore(&archive, &Catalog::require(&archive)?, target, &directory)?;
         let bytes = writer.write(&replay, format, &progress)?;
         let keys = replay.store().size().keys;
         Ok(Extracted { file: file.display().to_string(), moment, time, keys, bytes })

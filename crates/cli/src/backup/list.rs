@@ -2,34 +2,27 @@
 
 use std::collections::BTreeSet;
 use std::io::{self, Write};
-use std::time::Duration;
 
+use archive::{Catalog, Range};
 use kvstore::config::Age;
 use serde_json::{Value, json};
 
-use super::archive::Archive;
-use super::catalog::{Catalog, Range};
+use super::failure::verify_hint;
 use crate::args::{ArchiveArgs, ReadArchiveArgs};
-use crate::exit::Exit;
 use crate::failure::Failure;
 use crate::local_time::{local, moment_json, utc};
 use crate::output::{Answer, size};
 use crate::snapshot::Console;
 
 pub(super) fn run(console: &Console, args: &ArchiveArgs) -> Result<(), Failure> {
-    let archive = Archive::open(args.source(), &ReadArchiveArgs::default(), console)?;
+    let archive = super::open(args.source(), &ReadArchiveArgs::default(), console)?;
     let catalog = Catalog::require(&archive)?;
-    let ranges = catalog.ranges(&archive, |_| true)?;
-    let parts = catalog.bases.iter().filter_map(|base| catalog.missing_part(base));
-    let mut problems = Vec::from_iter(catalog.problems.iter().map(ToString::to_string));
-    problems.extend(parts.map(|id| archive.missing(id).to_string()));
-    problems.extend(ranges.iter().flat_map(|range| &range.problem).map(ToString::to_string));
-    problems.sort();
-    problems.dedup();
+    let ranges = catalog.ranges(&archive)?;
     console.print(&Listing { catalog: &catalog, ranges: &ranges })?;
-    let Some((first, others)) = problems.split_first() else { return Ok(()) };
-    let failure = others.iter().take(20).fold(Failure::new(Exit::Damaged, first), Failure::detail);
-    Err(failure.hint(archive.verify_hint()))
+    let mut problems = catalog.known_problems(&archive, &ranges).into_iter();
+    let Some(first) = problems.next() else { return Ok(()) };
+    let failure = problems.take(20).map(|it| it.to_string()).fold(first.into(), Failure::detail);
+    Err(failure.hint(verify_hint(&archive.location(""))))
 }
 
 pub(super) struct Listing<'a> {
@@ -43,8 +36,8 @@ impl Answer for Listing<'_> {
         writeln!(out, "cluster   {}", catalog.cluster_id.escape_debug())?;
         writeln!(out, "size      {}", size(catalog.bytes()))?;
         writeln!(out, "bases     {}", ranges.iter().map(|it| it.bases.len()).sum::<usize>())?;
-        if let Some(seconds) = catalog.head.1.settings.keep_seconds {
-            writeln!(out, "keep      {}", Age(Duration::from_secs(seconds)))?;
+        if let Some(keep) = catalog.keep() {
+            writeln!(out, "keep      {}", Age(keep))?;
         }
         for recipient in BTreeSet::from_iter(catalog.bases.iter().flat_map(|it| &it.recipients)) {
             writeln!(out, "key       {}", recipient.escape_debug())?;
@@ -60,7 +53,7 @@ impl Answer for Listing<'_> {
             None => {
                 writeln!(out, "nothing can be restored, because no base is complete and intact")
             }
-            Some(range) if range.problem.is_none() && range.last_segment < Some(catalog.head.0) => {
+            Some(range) if range.problem.is_none() && !catalog.ends_with(range) => {
                 writeln!(out, "gap       later changes have no complete base yet")
             }
             Some(_) => Ok(()),
@@ -73,7 +66,7 @@ impl Answer for Listing<'_> {
         json!({
             "cluster_id": cluster_id,
             "bytes": bytes,
-            "keep_seconds": self.catalog.head.1.settings.keep_seconds,
+            "keep_seconds": self.catalog.keep().map(|it| it.as_secs()),
             "ranges": self.json_lines(),
         })
     }

@@ -1,33 +1,23 @@
-//! `backup`: an archive of base snapshots and of the log entries after them, from which any moment
-//! can be restored. `docs/decisions/backup.md#continuous-backup` explains the design.
-//!
-//! Reading order: `layout` names the files, `envelope` encodes one, `storage` stores it, and
-//! `archive` combines the three. `run` writes an archive. `catalog` finds what it can restore,
-//! `replay` restores it, and `changes` lists what it has changed. `list`, `verify` and `extract`
-//! are the commands that read it.
+//! `backup`: the commands that write and read an archive. The crate `archive` does the work.
 
-mod archive;
-mod catalog;
-mod changes;
-mod envelope;
-mod error;
+mod etcd;
 mod extract;
-mod keys;
-mod layout;
+mod failure;
 mod list;
-mod prefetch;
-mod replay;
 mod run;
-mod storage;
-#[cfg(test)]
-mod tests;
 mod verify;
 
-pub(crate) use self::changes::{ArchivedRevision, ChangeQuery, read_changes};
-pub(crate) use self::replay::{Target, restore};
-use crate::args::{BackupCommand, Global};
+use std::sync::Arc;
+
+use archive::{Archive, Destination, Keys, Target};
+use kvstore::Revision;
+
+pub(crate) use self::failure::check_coverage;
+use crate::args::{BackupCommand, Global, ReadArchiveArgs, StorageArgs};
 use crate::failure::Failure;
+use crate::local_time::TimePoint;
 use crate::runtime;
+use crate::snapshot::Console;
 
 /// `kvctl backup`. Only `run` needs a cluster.
 pub(crate) fn run(global: &Global, command: BackupCommand) -> Result<(), Failure> {
@@ -36,5 +26,24 @@ pub(crate) fn run(global: &Global, command: BackupCommand) -> Result<(), Failure
         BackupCommand::List(args) => list::run(&global.into(), &args),
         BackupCommand::Verify(args) => verify::run(&global.into(), &args),
         BackupCommand::Extract(args) => runtime::block_on(extract::run(global.into(), args)),
+    }
+}
+
+/// Opens an archive for reading.
+pub(crate) fn open(
+    (destination, storage): (&Destination, &StorageArgs),
+    keys: &ReadArchiveArgs,
+    console: &Console,
+) -> Result<Arc<Archive>, Failure> {
+    let keys = Keys::for_reading(&keys.identity)?;
+    Ok(Archive::open(destination, &storage.into(), keys, Arc::new(console.clone()))?)
+}
+
+/// The target of `--rev` and `--time`.
+pub(crate) fn target(revision: Option<Revision>, time: Option<TimePoint>) -> Target {
+    match (revision, time) {
+        (Some(revision), _) => Target::Revision(revision),
+        (None, Some(TimePoint::At(time_ms))) => Target::Time(time_ms),
+        (None, Some(TimePoint::Now) | None) => Target::Latest,
     }
 }

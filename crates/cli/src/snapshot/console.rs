@@ -2,6 +2,7 @@
 
 use std::io::{self, IsTerminal, Write};
 
+use archive::Reporter;
 use indicatif::{ProgressBar, ProgressStyle};
 use serde_json::json;
 
@@ -46,9 +47,7 @@ impl Console {
 
     /// Shows the progress of a step that processes about this many bytes, until it is dropped.
     pub(crate) fn progress(&self, step: &'static str, bytes: u64) -> Progress<'_> {
-        self.bar.set_prefix(step);
-        self.bar.set_length(bytes);
-        self.bar.reset();
+        self.begin_step(step, bytes);
         Progress(&self.bar)
     }
 
@@ -87,6 +86,30 @@ impl Console {
     /// Prints the result of the command.
     pub(crate) fn print(&self, answer: &dyn Answer) -> Result<(), Failure> {
         output::print_stdout(answer, self.format)
+    }
+}
+
+impl Reporter for Console {
+    fn note(&self, text: &str) {
+        Console::note(self, text);
+    }
+
+    fn warn(&self, text: &str) {
+        Console::warn(self, text);
+    }
+
+    fn begin_step(&self, name: &'static str, bytes: u64) {
+        self.bar.set_prefix(name);
+        self.bar.set_length(bytes);
+        self.bar.reset();
+    }
+
+    fn advance(&self, bytes: u64) {
+        self.bar.inc(bytes);
+    }
+
+    fn end_step(&self) {
+        self.bar.finish_and_clear();
     }
 }
 

@@ -23,7 +23,7 @@ use kvstore::store::SnapshotSummary;
 use raft::storage::SnapshotMetadata;
 use serde_json::{Map, Value, json};
 
-pub(crate) use self::console::{Console, Progress};
+pub(crate) use self::console::Console;
 use self::input::{Input, Snapshot};
 pub(crate) use self::new_file::NewSnapshot;
 use crate::args::{Global, SaveArgs, SnapshotCommand, SnapshotFileArgs, SnapshotShowArgs};

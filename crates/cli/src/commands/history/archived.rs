@@ -3,6 +3,7 @@
 use std::io::{self, BufWriter, Stdout, Write};
 use std::ops::ControlFlow::{self, Break, Continue};
 
+use archive::{ArchivedRevision, ChangeQuery, Destination, Error, FileError, read_changes};
 use kvstore::wire::feed::Moment;
 use kvstore::{KeyValue, Revision};
 use serde_json::{Value, json};
@@ -13,9 +14,8 @@ use super::mistake::{MistakeFinder, marks_namespace};
 use super::proposal::{advice, revert_command};
 use super::{is_delete, is_selected, more_changes, no_changes, table};
 use crate::args::HistoryArgs;
-use crate::backup::{ArchivedRevision, ChangeQuery, read_changes};
+use crate::backup;
 use crate::context::CommandContext;
-use crate::destination::Destination;
 use crate::exit::Exit;
 use crate::failure::Failure;
 use crate::invocation::Invocation;
@@ -44,35 +44,47 @@ pub(super) async fn run(
         return Err(Failure::usage(format!("--since is after --until: {since} and {until}"))
             .hint("add the dates, such as 'yesterday 23:50'"));
     }
-    let query = ChangeQuery { filter, first_revision: Revision(args.rev), since_ms, until_ms };
     let (console, invocation) = (Console::from(context), context.invocation().clone());
-    let listed = spawn_blocking(move || list(&archive, &query, &args, (&console, &invocation)));
+    let listed = spawn_blocking(move || {
+        let (keys, is_wanted) = (&filter.keys, &|key: &[u8]| filter.contains(key));
+        let first_revision = Revision(args.rev);
+        let query = ChangeQuery { keys, is_wanted, first_revision, since_ms, until_ms };
+        list(&archive, (&query, &filter), &args, (&console, &invocation))
+    });
     listed.await.map_err(|error| Failure::new(Exit::Unexpected, error.to_string()))?
 }
 
 fn list(
-    archive: &Destination,
-    query: &ChangeQuery,
+    destination: &Destination,
+    (query, filter): (&ChangeQuery<'_>, &KeyFilter),
     args: &HistoryArgs,
     (console, invocation): (&Console, &Invocation),
 ) -> Result<(), Failure> {
     let (mut printer, mut finder) = (Printer::new(console, args), MistakeFinder::default());
     args.since.inspect(|it| console.note(&format!("the period starts at {}", local(*it))));
     args.until.inspect(|it| console.note(&format!("the period ends at {}", local(*it))));
-    let source = ((archive, &args.storage), &args.identities);
-    let coverage = read_changes(source, query, console, &mut |mut revision| {
+    let archive = backup::open((destination, &args.storage), &args.identities, console)?;
+    let mut printed = Ok(Continue(()));
+    let coverage = read_changes(&archive, query, &mut |mut revision| {
         let is_in_period = !query.starts_after(revision.moment);
         finder.observe_namespaces(&revision, is_in_period);
         revision.changes.retain(|change| {
-            is_in_period
-                && (is_selected(&change.0, &query.filter, args.only) || marks_namespace(change))
+            is_in_period && (is_selected(&change.0, filter, args.only) || marks_namespace(change))
         });
         finder.observe(&revision);
-        Ok(printer.print(&revision)?)
+        printed = printer.print(&revision);
+        printed.as_ref().map_or(Break(()), |flow| *flow)
+    });
+    let _ = printed?;
+    let coverage = coverage.map_err(|error| match error {
+        Error::File(FileError::WrongKey(_)) => {
+            Failure::from(error).hint("add its key, or start later with --since")
+        }
+        error => error.into(),
     })?;
     // The mistake may be among the changes that --limit has cut off.
-    let mistakes = if printer.next.is_none() { finder.finish(&query.filter) } else { Vec::new() };
-    let commands = mistakes.iter().map(|it| revert_command(it, archive, args, invocation));
+    let mistakes = if printer.next.is_none() { finder.finish(filter) } else { Vec::new() };
+    let commands = mistakes.iter().map(|it| revert_command(it, destination, args, invocation));
     printer.finish(json!({
         "revision": coverage.last.revision.0,
         "changes_from": coverage.first.revision.0 + 1,
@@ -84,11 +96,11 @@ fn list(
     }
     match printer.next {
         Some(next) => console.note(&more_changes(next, printer.last)),
-        None if printer.count == 0 => console.note(no_changes(&query.filter)),
+        None if printer.count == 0 => console.note(no_changes(filter)),
         None => {}
     }
     mistakes.iter().zip(commands).for_each(|(it, command)| console.note(&advice(it, command)));
-    coverage.incomplete.map_or(Ok(()), Err)
+    backup::check_coverage(&archive, coverage)
 }
 
 /// Lines are printed as they are known. A table or a document waits for the last.

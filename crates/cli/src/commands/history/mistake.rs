@@ -3,6 +3,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
+use archive::ArchivedRevision;
 use bytes::Bytes;
 use kvstore::store::Record;
 use kvstore::wire::feed::Moment;
@@ -10,7 +11,6 @@ use kvstore::{KeyValue, Keys};
 
 use super::deletes::Deletes;
 use super::is_delete;
-use crate::backup::ArchivedRevision;
 use crate::key_filter::{KeyFilter, is_terminating_namespace, split_namespace_key};
 
 /// Only the last deletions of this many namespaces are proposed.

@@ -30,7 +30,9 @@ pub(super) async fn history(context: &CommandContext, args: HistoryArgs) -> Resu
     if let Some(archive) = args.from.clone() {
         return archived::run(context, archive, filter, args).await;
     }
-    if args.storage.is_given() || !args.identities.identity.is_empty() {
+    if archive::StorageOptions::from(&args.storage).is_given()
+        || !args.identities.identity.is_empty()
+    {
         return Err(Failure::usage("the options for an archive need --from DEST"));
     }
     let start = Instant::now();

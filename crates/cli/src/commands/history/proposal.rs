@@ -3,11 +3,11 @@
 use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
 
+use archive::Destination;
 use kvstore::Keys;
 
 use super::mistake::Mistake;
 use crate::args::HistoryArgs;
-use crate::destination::Destination;
 use crate::invocation::Invocation;
 use crate::local_time::describe;
 use crate::quote::{quoted, quoted_at_prompt};

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 
+use archive::{Catalog, StorageOptions, restore};
 use bytes::Bytes;
 use kvstore::store::Order;
 use kvstore::{ErrorKind, KeyValue, Keys, LeaseId, List, ListStream, Revision};
@@ -10,7 +11,7 @@ use tokio::task::spawn_blocking;
 
 use super::spool::{Action, Spool, Step};
 use crate::args::RevertArgs;
-use crate::backup::{Target, restore};
+use crate::backup;
 use crate::commands::leased_keys::is_lock_key;
 use crate::context::CommandContext;
 use crate::exit::Exit;
@@ -52,7 +53,7 @@ pub(super) async fn earlier_keys(
 ) -> Result<(Spool, Revision), Failure> {
     let mut spool = Spool::new()?;
     let Some(archive) = from else {
-        if storage.is_given() || !identities.identity.is_empty() {
+        if StorageOptions::from(&storage).is_given() || !identities.identity.is_empty() {
             return Err(Failure::usage("the options for an archive need --from DEST"));
         }
         let revision = rev.unwrap_or_default();
@@ -66,15 +67,15 @@ pub(super) async fn earlier_keys(
         }
         return Ok((spool, revision));
     };
-    let target = Target::new(rev, time);
+    let target = backup::target(rev, time);
     let console = Console::from(context);
     let own_id = if other_cluster { None } else { Some(cluster_id(context).await?) };
-    let check = move |id: &str| own_id.map_or(Ok(()), |own| check_cluster(id, &own));
     let failed = |text: String| Failure::new(Exit::Unexpected, text);
     let read = spawn_blocking(move || {
-        let scratch = std::env::temp_dir();
-        let (replay, moment) =
-            restore(((&archive, &storage), &identities), target, (&scratch, &console), check)?;
+        let archive = backup::open((&archive, &storage), &identities, &console)?;
+        let catalog = Catalog::require(&archive)?;
+        own_id.map_or(Ok(()), |own| check_cluster(&catalog.cluster_id, &own))?;
+        let (replay, moment) = restore(&archive, &catalog, target, &std::env::temp_dir())?;
         console.note(&format!("read {} from the archive", local_time::describe(moment)));
         let view = replay.store().view();
         let scanned = view.scan_records(&filter.keys.to_range(), Order::Ascending);

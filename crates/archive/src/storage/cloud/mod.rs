@@ -1,0 +1,207 @@
+//! An archive in an object store: Amazon S3 or another service with its API, Google Cloud Storage,
+//! or Azure Blob Storage.
+//!
+//! The crate `object_store` builds and signs the requests, and renews credentials. `aws`, `azure`
+//! and `google` configure it from the environment. `http` sends its requests with the `client`,
+//! `response` describes the errors of a service, and `listing` checks its lists.
+
+mod aws;
+mod aws_profile;
+mod azure;
+mod client;
+mod google;
+mod http;
+mod listing;
+mod proxy;
+mod response;
+
+use std::error::Error;
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::Relaxed;
+
+use futures_util::TryStreamExt;
+use object_store::list::{PaginatedListOptions, PaginatedListStore};
+use object_store::path::Path;
+use object_store::{ObjectStore, ObjectStoreExt, PutMode, RetryConfig};
+use tokio::runtime::{Builder, Handle};
+
+use self::client::ConnectionError;
+use self::response::ErrorResponse;
+use super::{Created, Page, Storage, StorageError};
+use crate::destination::{BucketUrl, Service, StorageOptions};
+use crate::settings::SettingsError;
+use kvstore::escape::visible;
+
+const INVALID_KEY: &str = "a key or a token contains a line break or a character that is not ASCII";
+
+trait Store: ObjectStore + PaginatedListStore {}
+
+impl<T: ObjectStore + PaginatedListStore> Store for T {}
+
+/// Its methods block, so they must not be called from a task.
+pub(super) struct Bucket {
+    store: Box<dyn Store>,
+    url: BucketUrl,
+    runtime: Handle,
+    is_versioned: AtomicBool,
+}
+
+/// The value of a variable that is set and not empty.
+fn variable(name: &str) -> Option<String> {
+    std::env::var(name).ok().map(|it| it.trim().to_owned()).filter(|it| !it.is_empty())
+}
+
+fn first_variable(names: &[&str]) -> Option<String> {
+    names.iter().find_map(|name| variable(name))
+}
+
+/// `Archive` retries every request itself, and reports a failure that persists.
+fn no_retries() -> RetryConfig {
+    RetryConfig { max_retries: 0, ..RetryConfig::default() }
+}
+
+fn causes<'a>(error: &'a (dyn Error + 'static)) -> impl Iterator<Item = &'a (dyn Error + 'static)> {
+    std::iter::successors(Some(error), |it| (*it).source())
+}
+
+fn find_cause<T: Error + 'static>(error: &object_store::Error) -> Option<&T> {
+    causes(error).find_map(|it| it.downcast_ref())
+}
+
+/// Outer errors add the URL of a request, which can contain a token.
+fn root_cause(error: &(dyn Error + 'static)) -> String {
+    let text = causes(error).last().map(ToString::to_string).unwrap_or_default();
+    visible(String::from_iter(text.chars().take(400)).as_bytes())
+}
+
+impl From<object_store::Error> for StorageError {
+    fn from(error: object_store::Error) -> StorageError {
+        if let Some(response) = find_cause::<ErrorResponse>(&error) {
+            let (text, is_transient) = (response.to_string(), response.is_transient());
+            return StorageError { text, is_transient };
+        }
+        let connection = find_cause::<ConnectionError>(&error).map(ToString::to_string);
+        // The error of the parser would quote the response, which may have credentials.
+        let malformed = find_cause::<serde_json::Error>(&error)
+            .map(|_| "the response with the credentials is malformed".to_owned());
+        let cause = root_cause(&error).replace("failed to parse header value", INVALID_KEY);
+        let is_transient = !matches!(error, object_store::Error::NotFound { .. });
+        StorageError { text: connection.or(malformed).unwrap_or(cause), is_transient }
+    }
+}
+
+fn unless_missing<T>(result: object_store::Result<T>) -> object_store::Result<Option<T>> {
+    match result {
+        Err(object_store::Error::NotFound { .. }) => Ok(None),
+        result => result.map(Some),
+    }
+}
+
+/// Whether a service has refused the request, as opposed to being unavailable.
+fn is_refusal(error: &object_store::Error) -> bool {
+    find_cause::<ErrorResponse>(error).is_some_and(|it| matches!(it.status.as_u16(), 400 | 403))
+}
+
+/// Starts a runtime on a thread of its own, which runs until the process exits.
+fn start_runtime() -> std::io::Result<Handle> {
+    let runtime = Builder::new_current_thread().enable_all().build()?;
+    let handle = runtime.handle().clone();
+    let run = move || runtime.block_on(std::future::pending::<()>());
+    std::thread::Builder::new().name("storage".to_owned()).spawn(run).map(|_| handle)
+}
+
+impl Bucket {
+    /// Reads the settings, and sends no request.
+    pub(super) fn new(url: &BucketUrl, options: &StorageOptions) -> Result<Bucket, SettingsError> {
+        let store: Box<dyn Store> = match url.service {
+            Service::S3 => Box::new(aws::open(&url.bucket, options)?),
+            Service::Google => Box::new(google::open(&url.bucket, options)?),
+            Service::Azure => Box::new(azure::open(&url.bucket, options)?),
+        };
+        let runtime = start_runtime()
+            .map_err(|error| SettingsError::new(format!("cannot start the runtime: {error}")))?;
+        Ok(Bucket { store, url: url.clone(), runtime, is_versioned: AtomicBool::new(false) })
+    }
+
+    fn key(&self, path: &str) -> Result<Path, StorageError> {
+        Path::parse(format!("{}{path}", self.url.prefix))
+            .map_err(|error| StorageError { text: root_cause(&error), is_transient: false })
+    }
+
+    /// The names are relative to `prefix`.
+    fn list_prefix(&self, prefix: &str, token: Option<&str>) -> Result<Page, StorageError> {
+        let prefix = format!("{}{prefix}", self.url.prefix);
+        let options = PaginatedListOptions {
+            delimiter: Some("/".into()),
+            page_token: token.map(str::to_owned),
+            ..PaginatedListOptions::default()
+        };
+        let page = self.runtime.block_on(self.store.list_paginated(Some(&prefix), options))?;
+        let files = page.result.objects.iter().filter_map(|object| {
+            Some((object.location.as_ref().strip_prefix(&prefix)?.to_owned(), object.size))
+        });
+        Ok(Page { files: files.collect(), next: page.page_token.filter(|it| !it.is_empty()) })
+    }
+
+    /// Some services refuse requests for an object that does not exist, and the response to `HEAD`
+    /// never has a cause. A list either tells whether the object exists, or has the cause.
+    fn is_listed(&self, path: &str) -> Result<bool, StorageError> {
+        Ok(self.list_prefix(path, None)?.files.iter().any(|(rest, _)| rest.is_empty()))
+    }
+}
+
+impl Storage for Bucket {
+    fn location(&self, path: &str) -> String {
+        format!("{}{path}", self.url).trim_end_matches('/').to_owned()
+    }
+
+    fn prepare(&self, _: &str) -> Result<(), StorageError> {
+        Ok(())
+    }
+
+    fn list(&self, directory: &str, token: Option<&str>) -> Result<Page, StorageError> {
+        self.list_prefix(&format!("{directory}/"), token)
+    }
+
+    fn exists(&self, path: &str) -> Result<bool, StorageError> {
+        match unless_missing(self.runtime.block_on(self.store.head(&self.key(path)?))) {
+            Err(error) if is_refusal(&error) => self.is_listed(path),
+            found => Ok(found?.is_some()),
+        }
+    }
+
+    fn read(&self, path: &str) -> Result<Option<Vec<u8>>, StorageError> {
+        let key = self.key(path)?;
+        let read = async {
+            let chunks = self.store.get(&key).await?.into_stream();
+            chunks.map_ok(Vec::from).try_concat().await
+        };
+        match unless_missing(self.runtime.block_on(read)) {
+            Err(error) if is_refusal(&error) && !self.is_listed(path)? => Ok(None),
+            content => Ok(content?),
+        }
+    }
+
+    fn create(&self, path: &str, content: &[u8]) -> Result<Created, StorageError> {
+        let key = self.key(path)?;
+        let put = self.store.put_opts(&key, content.to_vec().into(), PutMode::Create.into());
+        match self.runtime.block_on(put) {
+            Ok(created) => {
+                // Google reports a generation for every object, also without versioning.
+                let is_version = |it| it != "null" && self.url.service != Service::Google;
+                self.is_versioned.store(created.version.is_some_and(is_version), Relaxed);
+                Ok(Created::New)
+            }
+            Err(object_store::Error::AlreadyExists { .. }) => Ok(Created::Exists),
+            Err(error) => Err(error.into()),
+        }
+    }
+
+    fn remove(&self, path: &str) -> Result<(), StorageError> {
+        Ok(unless_missing(self.runtime.block_on(self.store.delete(&self.key(path)?))).map(drop)?)
+    }
+
+    fn keeps_removed_files(&self) -> bool {
+        self.is_versioned.load(Relaxed)
+    }
+}

@@ -1,0 +1,137 @@
+//! Selects the proxy of a request from the usual variables.
+
+use std::net::IpAddr;
+
+use hyper::Uri;
+use hyper_util::client::proxy::matcher::{Intercept, Matcher};
+
+use super::{first_variable, variable};
+use crate::settings::SettingsError;
+
+const VARIABLES: [&str; 6] =
+    ["ALL_PROXY", "all_proxy", "HTTPS_PROXY", "https_proxy", "HTTP_PROXY", "http_proxy"];
+
+#[derive(Default)]
+pub(super) struct Proxy {
+    /// Empty if there is no proxy.
+    url: String,
+    /// The entries of `NO_PROXY`.
+    exceptions: Vec<String>,
+    /// The URL of the object store.
+    endpoint: Uri,
+}
+
+/// The host of a URL, without the brackets of an IPv6 address.
+pub(super) fn host_of(uri: &Uri) -> &str {
+    uri.host().unwrap_or_default().trim_matches(['[', ']'])
+}
+
+fn port_of(uri: &Uri) -> u16 {
+    uri.port_u16().unwrap_or(if uri.scheme_str() == Some("https") { 443 } else { 80 })
+}
+
+pub(super) fn is_same_server(one: &Uri, other: &Uri) -> bool {
+    host_of(one).eq_ignore_ascii_case(host_of(other)) && port_of(one) == port_of(other)
+}
+
+impl Proxy {
+    pub(super) fn from_environment(endpoint: &Uri) -> Result<Proxy, SettingsError> {
+        let Some((name, url)) = VARIABLES.iter().find_map(|name| Some((name, variable(name)?)))
+        else {
+            return Ok(Proxy::default());
+        };
+        let exceptions = first_variable(&["NO_PROXY", "no_proxy"]).unwrap_or_default();
+        // The message omits the URL, which may contain a password.
+        Proxy::new(&url, &exceptions, endpoint).ok_or_else(|| {
+            SettingsError::new(format!("{name} is not the URL of a proxy"))
+                .hint("write it like http://proxy.example.com:3128 or socks5h://localhost:1080")
+        })
+    }
+
+    /// Fails if the URL is invalid, and the endpoint needs it.
+    fn new(url: &str, exceptions: &str, endpoint: &Uri) -> Option<Proxy> {
+        let exceptions = exceptions.split([',', ' ']).filter(|it| !it.is_empty());
+        let proxy = Proxy {
+            url: url.replacen("socks://", "socks5h://", 1),
+            exceptions: exceptions.map(str::to_ascii_lowercase).collect(),
+            endpoint: endpoint.clone(),
+        };
+        (proxy.is_exception(endpoint) || proxy.select(endpoint).is_some()).then_some(proxy)
+    }
+
+    pub(super) fn select(&self, uri: &Uri) -> Option<Intercept> {
+        // A proxy would see the token for a metadata service, and reach that of its own machine.
+        let is_metadata_service =
+            uri.scheme_str() == Some("http") && !is_same_server(uri, &self.endpoint);
+        if self.url.is_empty() || is_metadata_service || self.is_exception(uri) {
+            return None;
+        }
+        Matcher::builder().all(&self.url).build_lossy().intercept(uri)
+    }
+
+    /// The URL of the proxy with its login, if a request needs it.
+    pub(super) fn url_for(&self, uri: &Uri) -> Option<String> {
+        self.select(uri).map(|_| self.url.clone())
+    }
+
+    /// Whether `NO_PROXY` lists the host.
+    fn is_exception(&self, uri: &Uri) -> bool {
+        // `Matcher` compares domains, addresses and networks, but knows no ports or wildcards.
+        let (host, port) = (host_of(uri).to_ascii_lowercase(), format!(":{}", port_of(uri)));
+        let entries = Vec::from_iter(self.exceptions.iter().map(|entry| {
+            let host = entry.strip_suffix(&port).filter(|_| entry.parse::<IpAddr>().is_err());
+            host.unwrap_or(entry).trim_matches(['[', ']']).trim_end_matches('.')
+        }));
+        let is_wildcard_match = |entry: &&str| {
+            entry.strip_prefix('*').is_some_and(|suffix| host.ends_with(suffix))
+                || entry.strip_suffix('*').is_some_and(|prefix| host.starts_with(prefix))
+        };
+        // It reveals a match only by not returning its proxy, for which any valid URL serves.
+        let matcher = Matcher::builder().all("proxy.invalid").no(entries.join(",")).build_lossy();
+        entries.iter().any(is_wildcard_match) || matcher.intercept(uri).is_none()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use hyper::Uri;
+
+    use super::Proxy;
+
+    fn url(host: &str) -> Uri {
+        format!("http://{host}").parse().unwrap()
+    }
+
+    #[test]
+    fn no_proxy_has_domains_networks_ports_and_wildcards() {
+        let exceptions = "a.test, .b.test,*.c.test,10.0.0.0/8,fd01::/16,D.test:9000,[::1]:80,192.*";
+        let is_direct = |host| {
+            let proxy = Proxy::new("socks://proxy", exceptions, &url(host)).unwrap();
+            proxy.select(&url(host)).is_none()
+        };
+        for host in ["a.test", "x.a.test", "x.b.test", "x.c.test:1", "10.2.3.4:9000", "[fd01::7]"] {
+            assert!(is_direct(host), "{host}");
+        }
+        for host in ["d.test:9000", "[::1]", "192.168.0.1"] {
+            assert!(is_direct(host), "{host}");
+        }
+        for host in ["xa.test", "11.0.0.1", "d.test", "d.test:9001", "[::1]:81"] {
+            assert!(!is_direct(host), "{host}");
+        }
+    }
+
+    #[test]
+    fn credentials_pass_a_proxy_only_with_tls() {
+        let proxy = Proxy::new("proxy:3128", "", &url("store")).unwrap();
+        assert!(proxy.select(&url("agent")).is_none());
+        assert!(proxy.select(&Uri::from_static("https://tokens")).is_some());
+    }
+
+    #[test]
+    fn an_invalid_proxy_is_refused_if_it_is_needed() {
+        for invalid in ["ftp://proxy", "http://", "http://a b"] {
+            assert!(Proxy::new(invalid, "", &url("store")).is_none(), "{invalid}");
+            assert!(Proxy::new(invalid, "store", &url("store")).is_some(), "{invalid}");
+        }
+    }
+}

@@ -1,0 +1,129 @@
+//! Reads every file of an archive.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use kvstore::read_summary;
+
+use crate::archive::{Archive, SEGMENTS_AHEAD};
+use crate::catalog::{Catalog, Range};
+use crate::envelope::Envelope;
+use crate::error::{Error, FileError};
+use crate::layout::{Base, FileName, Segment, SegmentId};
+use crate::prefetch::prefetch;
+use crate::reporter::Step;
+
+/// A new problem is compared with this many earlier ones, so that it is not listed twice.
+const COMPARED_MAX: usize = 20;
+
+/// What a verification has found.
+pub struct Findings {
+    /// The archive, without the bases that have a problem.
+    pub catalog: Catalog,
+    /// What the intact files can restore.
+    pub ranges: Vec<Range>,
+    /// What is wrong with the other files.
+    pub problems: Vec<FileError>,
+}
+
+/// Reads every file. Without a private key, it checks only the checksums of encrypted files.
+///
+/// # Errors
+/// There is no archive, or the storage fails.
+pub fn verify(archive: &Arc<Archive>) -> Result<Findings, Error> {
+    loop {
+        let findings = verify_once(archive, Catalog::require(archive)?)?;
+        // A running backup may have deleted expired files meanwhile.
+        if findings.problems.is_empty()
+            || Catalog::require(archive)?.head.1.kept.first()
+                == findings.catalog.head.1.kept.first()
+        {
+            return Ok(findings);
+        }
+    }
+}
+
+fn verify_once(archive: &Arc<Archive>, mut catalog: Catalog) -> Result<Findings, FileError> {
+    let step = archive.step("verify", catalog.bytes());
+    let mut problems = catalog.problems.clone();
+    let intact = verify_segments(archive, &catalog, &step, &mut problems)?;
+    for base in std::mem::take(&mut catalog.bases) {
+        if unless_fatal(verify_base(archive, &catalog, &base, &step), &mut problems)?.is_some() {
+            catalog.bases.push(base);
+        }
+    }
+    let ranges = catalog.intact_ranges(archive, |id| intact.contains(&id))?;
+    Ok(Findings { catalog, ranges, problems })
+}
+
+/// Records a problem of a file. A failure of the storage ends the verification.
+fn unless_fatal<T>(
+    result: Result<T, FileError>,
+    problems: &mut Vec<FileError>,
+) -> Result<Option<T>, FileError> {
+    match result {
+        Ok(found) => return Ok(Some(found)),
+        Err(error @ FileError::Storage(..)) => return Err(error),
+        Err(problem) if problems.iter().take(COMPARED_MAX).any(|it| *it == problem) => {}
+        Err(problem) => problems.push(problem),
+    }
+    Ok(None)
+}
+
+/// Returns the segments that are intact, and continue their predecessors if those are.
+fn verify_segments(
+    archive: &Arc<Archive>,
+    catalog: &Catalog,
+    step: &Step<'_>,
+    problems: &mut Vec<FileError>,
+) -> Result<BTreeSet<SegmentId>, FileError> {
+    let (reader, cluster_id) = (Arc::clone(archive), catalog.cluster_id.clone());
+    let read = move |id| {
+        let file: Envelope<Segment> = reader.read(id, Some(&cluster_id))?;
+        if reader.keys.decrypts() || !file.is_encrypted() {
+            reader.changes(&file)?;
+        }
+        Ok(file)
+    };
+    let files = prefetch(catalog.segments.keys().copied(), SEGMENTS_AHEAD, read);
+    let oldest = catalog.head.1.kept.first();
+    let mut expected = Some(oldest.map_or(SegmentId::FIRST, |base| base.segment));
+    let (mut intact, mut previous_end) = (BTreeSet::new(), None);
+    for ((&id, bytes), file) in catalog.segments.iter().zip(files) {
+        step.advance(*bytes);
+        if let Some(missing) = expected.take().filter(|expected| *expected != id) {
+            problems.push(archive.missing(missing));
+            previous_end = None;
+        }
+        let end = previous_end.take();
+        let file = file.and_then(|file| match end.is_none_or(|it| it == file.content().after) {
+            true => Ok(file.into_content()),
+            false => Err(file.damaged("it does not continue the previous segment")),
+        });
+        let Some(segment) = unless_fatal(file, problems)? else { continue };
+        intact.insert(id);
+        expected = Some(if segment.is_last { id.next_chain() } else { id.next() });
+        previous_end = (!segment.is_last).then_some(segment.end.index);
+    }
+    Ok(intact)
+}
+
+fn verify_base(
+    archive: &Arc<Archive>,
+    catalog: &Catalog,
+    base: &Base,
+    step: &Step<'_>,
+) -> Result<(), FileError> {
+    let stored = base.part_ids().map_while(|id| catalog.parts.get(&id)).sum::<u64>();
+    let on_read = |_| step.advance(stored / u64::from(base.parts.max(1)));
+    if !archive.keys.decrypts() && !base.recipients.is_empty() {
+        return archive.check_parts((base, &catalog.cluster_id), || on_read(0));
+    }
+    let summary = archive.read_base((base, &catalog.cluster_id), &on_read, read_summary)?;
+    let damaged = |why| FileError::Damaged(archive.location(&base.id.path()), why);
+    let summary = summary.map_err(|error| damaged(error.to_string()))?;
+    match (summary.applied, summary.revision) == (base.id.index, base.moment.revision) {
+        true => Ok(()),
+        false => Err(damaged("its parts contain another state".to_owned())),
+    }
+}
