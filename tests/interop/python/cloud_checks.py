@@ -154,6 +154,23 @@ def a_self_signed_certificate_is_trusted_only_if_it_is_named():
     assert "write http://" in reaches({"AWS_ENDPOINT_URL": plain, "AWS_CA_BUNDLE": "ca.crt"})
 
 
+def the_cas_of_the_system_include_directories():
+    endpoint = {"AWS_ENDPOINT_URL": Cloud(self_signed_certificate()).url}
+    Path("cas").mkdir()
+    Path("ca.crt").rename("cas/store.pem")
+    self_signed_certificate()
+    for env in [{"SSL_CERT_DIR": "none:cas"}, {"SSL_CERT_DIR": "cas", "SSL_CERT_FILE": "ca.crt"}]:
+        assert reaches({**endpoint, **env}) is True, env
+    assert "name its CA" in reaches({**endpoint, "SSL_CERT_FILE": "ca.crt"})
+    assert "read from none" in reaches({**endpoint, "SSL_CERT_FILE": "none"})
+    # A directory without a bundle takes the place of the system's, only for this command.
+    script = 'mount --bind cas /etc/ssl/certs && exec "$0" backup list s3://backups'
+    command = ["unshare", "--map-root-user", "--mount", "sh", "-c", script, KVCTL]
+    env = {**KEYS, **endpoint, "PATH": os.environ["PATH"]}
+    done = subprocess.run(command, env=env, capture_output=True, timeout=120, check=False)
+    assert done.returncode == 4, done
+
+
 def proxies_are_used_except_for_no_proxy():
     plain, secure = Cloud(), Cloud(self_signed_certificate())
     virtual = {"AWS_ENDPOINT_URL": "https://s3.test", "AWS_VIRTUAL_HOSTED_STYLE_REQUEST": "true"}
@@ -187,6 +204,7 @@ def main():
         a_credentials_file_has_a_region_and_can_be_replaced_or_piped,
         server_side_encryption_is_requested,
         a_self_signed_certificate_is_trusted_only_if_it_is_named,
+        the_cas_of_the_system_include_directories,
         proxies_are_used_except_for_no_proxy,
     ]
     with running("serve", "--id", "s1"):

@@ -9,8 +9,7 @@ use super::error::Error;
 use super::holder::{FENCE_VARIABLE, parse_fences};
 use crate::client::{Endpoint, PemSource, Redirect, RetryLimit, Settings, TlsSources, Transport};
 use crate::config::{
-    Config, ConfigError, Scheme, Source, parse_duration, parse_endpoint, socket_path,
-    system_ca_file,
+    Config, ConfigError, SYSTEM_CA, Scheme, Source, parse_duration, parse_endpoint, socket_path,
 };
 use crate::wire::auth::Secret;
 use std::ffi::OsString;
@@ -282,7 +281,7 @@ impl ClientBuilder {
         }
         let security = &mut options.security;
         if has_https && !security.has_tls() {
-            tls.ca.get_or_insert_with(|| PemSource::file(system_ca_file()));
+            tls.ca.get_or_insert_with(|| PemSource::file(SYSTEM_CA.into()));
         }
         security.load_tls(tls)?;
         if has_http && security.has_tls() {

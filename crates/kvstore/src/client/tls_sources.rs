@@ -4,6 +4,8 @@
 use std::fmt;
 use std::path::PathBuf;
 
+use crate::config::SYSTEM_CA;
+
 /// The certificates of a client, before they are read.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct TlsSources {
@@ -40,7 +42,8 @@ pub(crate) enum PemSource {
 impl PemSource {
     /// A file that is found again after the program has changed its working directory.
     pub(crate) fn file(path: PathBuf) -> PemSource {
-        PemSource::File(std::path::absolute(&path).unwrap_or(path))
+        let absolute = std::path::absolute(&path).ok().filter(|_| path.as_os_str() != SYSTEM_CA);
+        PemSource::File(absolute.unwrap_or(path))
     }
 }
 

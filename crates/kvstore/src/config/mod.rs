@@ -80,9 +80,10 @@ pub use read::keys;
 #[doc(hidden)]
 pub use read::partial::{Entry, plain_tables, read_entries};
 pub use read::{check_cluster_name, closest};
+pub(crate) use tls::SYSTEM_CA;
 pub use tls::{
     AllowedNames, CIPHER_SUITES, KeyPairPaths, PathTemplate, PeerPolicy, TlsConfig, TlsMode,
-    TlsOverrides, TlsProtocol, TlsVersion, Transition, system_ca_file,
+    TlsOverrides, TlsProtocol, TlsVersion, Transition,
 };
 pub use units::{
     Age, format_short_size, format_size, parse_duration, parse_ttl, size as parse_size,

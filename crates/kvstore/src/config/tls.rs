@@ -16,15 +16,7 @@ pub const CIPHER_SUITES: [&str; 6] = [
 ];
 
 /// The value of a CA that stands for the CA bundle of the operating system.
-pub(super) const SYSTEM_CA: &str = "{system}";
-
-/// Where Debian, Red Hat, SUSE, and Alpine or macOS keep that bundle.
-const SYSTEM_CA_FILES: [&str; 4] = [
-    "/etc/ssl/certs/ca-certificates.crt",
-    "/etc/pki/tls/certs/ca-bundle.crt",
-    "/etc/ssl/ca-bundle.pem",
-    "/etc/ssl/cert.pem",
-];
+pub(crate) const SYSTEM_CA: &str = "{system}";
 
 /// The `[tls]` table. At most `ca` is required, because a client needs nothing else.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -275,11 +267,11 @@ pub struct PathTemplate {
 }
 
 impl PathTemplate {
-    /// The path for the server with this ID.
+    /// The path for the server with this ID. `{system}` stays as it is, and names no file.
     #[must_use]
     pub fn path(&self, id: &str) -> PathBuf {
         match self.path.as_str() {
-            SYSTEM_CA => system_ca_file(),
+            SYSTEM_CA => SYSTEM_CA.into(),
             path if self.is_literal => self.directory.join(path),
             path => self.directory.join(path.replace("{id}", id)),
         }
@@ -289,12 +281,4 @@ impl PathTemplate {
     pub(super) fn system_ca() -> PathTemplate {
         PathTemplate { directory: PathBuf::new(), path: SYSTEM_CA.to_owned(), is_literal: false }
     }
-}
-
-/// If there is no bundle, the error of reading the file names the most common place.
-#[must_use]
-pub fn system_ca_file() -> PathBuf {
-    let named = std::env::var_os("SSL_CERT_FILE").filter(|path| !path.is_empty());
-    let found = || SYSTEM_CA_FILES.into_iter().map(PathBuf::from).find(|path| path.exists());
-    named.map(PathBuf::from).or_else(found).unwrap_or_else(|| SYSTEM_CA_FILES[0].into())
 }

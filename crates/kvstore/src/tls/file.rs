@@ -6,6 +6,8 @@ use std::io::{self, Read};
 use std::path::Path;
 use std::time::{Duration, Instant};
 
+use crate::config::SYSTEM_CA;
+
 /// Enough for a CRL with 100,000 entries.
 const FILE_BYTES_MAX: u64 = 8 << 20;
 /// How long the writer of a pipe, as in `--key <(command)`, may take.
@@ -37,12 +39,15 @@ impl fmt::Debug for PemFile {
 }
 
 impl PemFile {
-    /// Reads the file at `path`.
+    /// Reads the file at `path`. The path `{system}` stands for [`system_cas`](Self::system_cas).
     ///
     /// # Errors
     /// The file is missing, unreadable or too large.
     pub fn read(path: &Path) -> Result<PemFile, FileError> {
         let name = path.display().to_string();
+        if name == SYSTEM_CA {
+            return PemFile::system_cas();
+        }
         if name.contains("-----BEGIN") {
             let problem = "expected the path of a file, but got its contents".to_owned();
             return Err(FileError { file: "PEM text".to_owned(), problem });

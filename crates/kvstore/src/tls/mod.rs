@@ -1,6 +1,7 @@
 //! TLS for clients and servers, on rustls.
 //!
 //! - `file.rs` reads a file, and `pem.rs` finds the certificates, keys and CRLs in it.
+//! - `system.rs` finds the CAs of the operating system.
 //! - `credentials.rs` checks them and builds what rustls needs.
 //! - `ecdsa.rs` adds the algorithms that ring lacks.
 //! - `verifier/` verifies the certificate of the other side.
@@ -14,6 +15,7 @@ mod explain;
 mod file;
 mod pem;
 pub(crate) mod revoked;
+mod system;
 #[cfg(test)]
 pub(crate) mod tests;
 mod verifier;

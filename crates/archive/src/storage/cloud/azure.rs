@@ -2,6 +2,7 @@
 
 use object_store::azure::{AzureConfigKey as Key, MicrosoftAzure, MicrosoftAzureBuilder};
 
+use super::client::SYSTEM_CA_VARIABLE;
 use super::http::{Http, parse_endpoint};
 use super::{first_variable, no_retries, root_cause, variable};
 use crate::destination::StorageOptions;
@@ -33,7 +34,7 @@ pub(super) fn open(
     let endpoint = endpoint.unwrap_or_else(|| format!("https://{account}.blob.{domain}"));
     let url = parse_endpoint(&endpoint, "AZURE_STORAGE_ENDPOINT")?;
     let builder = MicrosoftAzureBuilder::new()
-        .with_http_connector(Http::new(&url, "SSL_CERT_FILE", None)?)
+        .with_http_connector(Http::new(&url, SYSTEM_CA_VARIABLE, None)?)
         .with_retry(no_retries())
         .with_container_name(container)
         .with_account(account)

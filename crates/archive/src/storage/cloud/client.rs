@@ -2,12 +2,11 @@
 
 use std::error::Error;
 use std::io::{self, Write};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
 use hyper::Uri;
-use kvstore::config::system_ca_file;
 use kvstore::tls::{self, PemFile, Remote, Trust};
 use reqwest::redirect::Policy;
 use rustls::CertificateError::{BadSignature, UnknownIssuer};
@@ -16,6 +15,9 @@ use rustls::{ClientConfig, RootCertStore};
 use super::proxy::{Proxy, host_of};
 use super::{causes, root_cause, variable};
 use crate::settings::{SettingsError, read_small_file};
+
+/// The variable that names the trusted CAs for a service that has none of its own.
+pub(super) const SYSTEM_CA_VARIABLE: &str = "SSL_CERT_FILE";
 
 /// This includes the handshakes with a proxy and of TLS.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
@@ -56,7 +58,10 @@ fn read_bundle(path: &Path) -> Result<PemFile, String> {
 
 /// Uses kvctl's own verifier, which also accepts a server whose certificate is itself trusted.
 fn load_tls(ca_variable: &str) -> Result<ClientConfig, String> {
-    let bundle = read_bundle(&variable(ca_variable).map_or_else(system_ca_file, PathBuf::from))?;
+    let bundle = match variable(ca_variable).filter(|_| ca_variable != SYSTEM_CA_VARIABLE) {
+        Some(path) => read_bundle(path.as_ref())?,
+        None => PemFile::system_cas().map_err(|error| error.to_string())?,
+    };
     let trust = Trust::new(&bundle, None).map_err(|error| error.to_string())?;
     tls::client_config(&trust, None).map_err(|error| error.to_string())
 }

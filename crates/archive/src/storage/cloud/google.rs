@@ -5,6 +5,7 @@ use std::path::Path;
 use object_store::gcp::{GoogleCloudStorage, GoogleCloudStorageBuilder};
 use serde_json::Value;
 
+use super::client::SYSTEM_CA_VARIABLE;
 use super::http::{Http, parse_endpoint};
 use super::{no_retries, root_cause, variable};
 use crate::destination::StorageOptions;
@@ -22,7 +23,7 @@ pub(super) fn open(
     let endpoint = endpoint.as_deref().unwrap_or("https://storage.googleapis.com");
     let url = parse_endpoint(endpoint, "GOOGLE_BASE_URL")?;
     let builder = GoogleCloudStorageBuilder::new()
-        .with_http_connector(Http::new(&url, "SSL_CERT_FILE", None)?)
+        .with_http_connector(Http::new(&url, SYSTEM_CA_VARIABLE, None)?)
         .with_retry(no_retries())
         .with_bucket_name(bucket)
         .with_base_url(endpoint.trim_end_matches('/'))

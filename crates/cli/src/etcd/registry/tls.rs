@@ -1,9 +1,8 @@
 //! The TLS settings for the connections to the registry.
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::Arc;
 
-use kvstore::config::system_ca_file;
 use kvstore::tls::{Identity, PemFile, Trust, provider};
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::crypto::{WebPkiSupportedAlgorithms, verify_tls12_signature, verify_tls13_signature};
@@ -29,8 +28,9 @@ pub(super) fn connector(settings: &Settings) -> Result<TlsConnector, Failure> {
     let verifier: Arc<dyn ServerCertVerifier> = if settings.is_set(SKIP_VERIFY) {
         Arc::new(AnyCertificate(provider().signature_verification_algorithms))
     } else {
-        let path = settings.text(CA).map_or_else(system_ca_file, PathBuf::from);
-        let trust = PemFile::read(&path).and_then(|ca| Trust::new(&ca, None));
+        let cas =
+            settings.text(CA).map_or_else(PemFile::system_cas, |it| PemFile::read(it.as_ref()));
+        let trust = cas.and_then(|ca| Trust::new(&ca, None));
         trust.map_err(|error| settings.error(CA, error))?.servers
     };
     let builder = ClientConfig::builder_with_provider(provider())
