@@ -17,7 +17,8 @@ use reqwest::Body;
 
 use super::client::Client;
 use super::listing::{is_list_request, is_page};
-use super::response::{ErrorResponse, Sent};
+use super::proxy::is_same_server;
+use super::response::{ErrorResponse, Sent, is_web_page};
 use crate::envelope::FILE_BYTES_MAX;
 use crate::settings::SettingsError;
 
@@ -37,6 +38,7 @@ type AnyError = Box<dyn Error + Send + Sync>;
 #[derive(Clone)]
 pub(super) struct Http {
     client: Client,
+    endpoint: Uri,
     /// The region for which requests to S3 are signed.
     region: Option<String>,
 }
@@ -61,7 +63,11 @@ impl Http {
         ca_variable: &'static str,
         region: Option<&str>,
     ) -> Result<Http, SettingsError> {
-        Ok(Http { client: Client::new(endpoint, ca_variable)?, region: region.map(str::to_owned) })
+        Ok(Http {
+            client: Client::new(endpoint, ca_variable)?,
+            endpoint: endpoint.clone(),
+            region: region.map(str::to_owned),
+        })
     }
 
     /// Stops reading the response when it is larger than any valid file.
@@ -112,6 +118,10 @@ impl HttpService for Http {
             }
         } else if is_list && !is_page(&content) {
             let error = io::Error::other("the response is not a complete list of objects");
+            return Err(self.failed(&uri, &error));
+        } else if is_web_page(&head) && is_same_server(&uri, &self.endpoint) {
+            let error =
+                io::Error::other("the response is a web page; check the endpoint and its gateway");
             return Err(self.failed(&uri, &error));
         }
         Ok(HttpResponse::from_parts(head, content.into()))

@@ -90,18 +90,6 @@ impl From<object_store::Error> for StorageError {
     }
 }
 
-fn unless_missing<T>(result: object_store::Result<T>) -> object_store::Result<Option<T>> {
-    match result {
-        Err(object_store::Error::NotFound { .. }) => Ok(None),
-        result => result.map(Some),
-    }
-}
-
-/// Whether a service has refused the request, as opposed to being unavailable.
-fn is_refusal(error: &object_store::Error) -> bool {
-    find_cause::<ErrorResponse>(error).is_some_and(|it| matches!(it.status.as_u16(), 400 | 403))
-}
-
 /// Starts a runtime on a thread of its own, which runs until the process exits.
 fn start_runtime() -> std::io::Result<Handle> {
     let runtime = Builder::new_current_thread().enable_all().build()?;
@@ -143,11 +131,31 @@ impl Bucket {
         Ok(Page { files: files.collect(), next: page.page_token.filter(|it| !it.is_empty()) })
     }
 
-    /// Some services refuse requests for an object that does not exist, and the response to `HEAD`
-    /// never has a cause. A list either tells whether the object exists, or has the cause.
+    /// Whether a list has the object.
     fn is_listed(&self, path: &str) -> Result<bool, StorageError> {
         Ok(self.list_prefix(path, None)?.files.iter().any(|(rest, _)| rest.is_empty()))
     }
+
+    /// Returns `None` if the object of a request does not exist.
+    fn unless_missing<T>(
+        &self,
+        path: &str,
+        request: impl Future<Output = object_store::Result<T>>,
+    ) -> Result<Option<T>, StorageError> {
+        match self.runtime.block_on(request) {
+            Ok(found) => Ok(Some(found)),
+            Err(object_store::Error::NotFound { .. }) => Ok(None),
+            Err(error) if is_ambiguous(&error) && !self.is_listed(path)? => Ok(None),
+            Err(error) => Err(error.into()),
+        }
+    }
+}
+
+/// Whether only a list can tell if the object is missing. Some services refuse requests for a
+/// missing object, a gateway has a 404 of its own, and the response to `HEAD` names no cause.
+fn is_ambiguous(error: &object_store::Error) -> bool {
+    find_cause::<ErrorResponse>(error)
+        .is_some_and(|it| matches!(it.status.as_u16(), 400 | 403) || it.is_unexplained_404())
 }
 
 impl Storage for Bucket {
@@ -164,9 +172,11 @@ impl Storage for Bucket {
     }
 
     fn exists(&self, path: &str) -> Result<bool, StorageError> {
-        match unless_missing(self.runtime.block_on(self.store.head(&self.key(path)?))) {
-            Err(error) if is_refusal(&error) => self.is_listed(path),
-            found => Ok(found?.is_some()),
+        match self.runtime.block_on(self.store.head(&self.key(path)?)) {
+            Ok(_) => Ok(true),
+            Err(object_store::Error::NotFound { .. }) => Ok(false),
+            Err(error) if is_ambiguous(&error) => self.is_listed(path),
+            Err(error) => Err(error.into()),
         }
     }
 
@@ -176,10 +186,7 @@ impl Storage for Bucket {
             let chunks = self.store.get(&key).await?.into_stream();
             chunks.map_ok(Vec::from).try_concat().await
         };
-        match unless_missing(self.runtime.block_on(read)) {
-            Err(error) if is_refusal(&error) && !self.is_listed(path)? => Ok(None),
-            content => Ok(content?),
-        }
+        self.unless_missing(path, read)
     }
 
     fn create(&self, path: &str, content: &[u8]) -> Result<Created, StorageError> {
@@ -198,7 +205,7 @@ impl Storage for Bucket {
     }
 
     fn remove(&self, path: &str) -> Result<(), StorageError> {
-        Ok(unless_missing(self.runtime.block_on(self.store.delete(&self.key(path)?))).map(drop)?)
+        self.unless_missing(path, self.store.delete(&self.key(path)?)).map(drop)
     }
 
     fn keeps_removed_files(&self) -> bool {

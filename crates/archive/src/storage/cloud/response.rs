@@ -1,12 +1,17 @@
 //! An error response of an object store, or of a service that issues credentials.
 
 use std::fmt;
+use std::time::{Duration, SystemTime};
 
+use hyper::header::CONTENT_TYPE;
 use hyper::http::response::Parts;
 use hyper::{Method, StatusCode};
 use serde::Deserialize;
 
 use kvstore::escape::visible;
+
+/// S3 and Azure refuse a signature if the clocks differ by this much.
+const CLOCK_SKEW_MAX: Duration = Duration::from_mins(15);
 
 #[derive(Debug)]
 pub(super) struct ErrorResponse {
@@ -18,6 +23,8 @@ pub(super) struct ErrorResponse {
     message: String,
     /// The region of the bucket, if the request was signed for another one.
     right_region: Option<String>,
+    /// The difference between the date of the response and this machine's clock.
+    clock_skew: Option<Duration>,
 }
 
 /// What is kept of a request, to explain its response.
@@ -46,6 +53,11 @@ fn printable(text: &str) -> String {
     visible(String::from_iter(line.chars().take(300)).as_bytes())
 }
 
+/// An object store sends no web page, but a gateway in front of it may, even with status 200.
+pub(super) fn is_web_page(head: &Parts) -> bool {
+    head.headers.get(CONTENT_TYPE).is_some_and(|it| it.as_bytes().starts_with(b"text/html"))
+}
+
 impl ErrorResponse {
     pub(super) fn parse(sent: Sent, head: &Parts, content: &[u8]) -> ErrorResponse {
         // The limit also bounds the depth of the recursion.
@@ -56,6 +68,8 @@ impl ErrorResponse {
         let Body { code, message, .. } = body.error.take().map_or(body, |inner| *inner);
         let header = |name| head.headers.get(name).and_then(|it| it.to_str().ok());
         let region = header("x-amz-bucket-region").filter(|it| Some(*it) != sent.region.as_deref());
+        let date = header("date").and_then(|it| httpdate::parse_http_date(it).ok());
+        let now = SystemTime::now();
         ErrorResponse {
             status: head.status,
             method: sent.method,
@@ -64,6 +78,8 @@ impl ErrorResponse {
             code: printable(header("x-ms-error-code").unwrap_or(&code)),
             message: printable(&message),
             right_region: region.map(printable),
+            clock_skew: date
+                .map(|date| date.duration_since(now).unwrap_or_else(|it| it.duration())),
         }
     }
 
@@ -71,10 +87,18 @@ impl ErrorResponse {
     /// neither: it reports a concurrent request, which may still fail.
     pub(super) fn is_about_the_object(&self) -> bool {
         match self.status.as_u16() {
-            404 => matches!(self.code.as_str(), "" | "NoSuchKey" | "NotFound" | "BlobNotFound"),
+            404 => matches!(self.code.as_str(), "NoSuchKey" | "NotFound" | "BlobNotFound"),
             409 => self.code == "BlobAlreadyExists",
             status => matches!(status, 304 | 412),
         }
+    }
+
+    /// Whether it may come from a gateway that has no route to the storage. The response of the
+    /// storage itself names a cause, except that to `HEAD`.
+    pub(super) fn is_unexplained_404(&self) -> bool {
+        self.status == StatusCode::NOT_FOUND
+            && !self.code.starts_with("NoSuch")
+            && !self.code.ends_with("NotFound")
     }
 
     pub(super) fn is_transient(&self) -> bool {
@@ -82,6 +106,7 @@ impl ErrorResponse {
             || matches!(self.status.as_u16(), 408 | 409 | 429)
             || matches!(self.code.as_str(), "RequestTimeout" | "IDPCommunicationError")
             || self.is_expiry()
+            || self.is_unexplained_404()
     }
 
     fn is_expiry(&self) -> bool {
@@ -100,7 +125,16 @@ impl ErrorResponse {
     }
 
     fn advice(&self) -> Option<String> {
+        let skew = self.clock_skew.filter(|skew| *skew >= CLOCK_SKEW_MAX);
         let advice = match self.status.as_u16() {
+            400 | 401 | 403 if let Some(skew) = skew => {
+                let minutes = skew.as_secs() / 60;
+                return Some(format!(
+                    "the clocks of this machine and the server differ by {minutes} minutes; \
+                     synchronize them"
+                ));
+            }
+            _ if self.code == "RequestTimeTooSkewed" => "synchronize the clock of this machine",
             _ if self.is_expiry() => "renew the credentials",
             _ if self.rejects_the_condition() => {
                 "the storage does not support conditional writes (If-None-Match), without which \
@@ -111,6 +145,9 @@ impl ErrorResponse {
             }
             404 if matches!(self.code.as_str(), "NoSuchBucket" | "ContainerNotFound") => {
                 "check its name, or create it"
+            }
+            _ if self.is_unexplained_404() => {
+                "this is not a response of an object store; check the endpoint and its gateway"
             }
             401 | 403 if self.right_region.is_none() => {
                 "check the credentials and their permissions"
@@ -163,6 +200,9 @@ mod tests {
             (401, r#"{"error":"invalid_client","error_description":"a\nb"}"#, "invalid_client: a"),
             (403, "\u{feff}<?xml version=\"1.0\"?><Error><Code>A&#x9b;</Code></Error>", "h: A\\"),
             (501, "<Error><Code>NotImplemented</Code></Error>", "support conditional writes"),
+            (403, "<Error><Code>RequestTimeTooSkewed</Code></Error>", "synchronize the clock"),
+            (404, "404 page not found", "check the endpoint and its gateway"),
+            (404, r#"{"code":"route_missing"}"#, "check the endpoint and its gateway"),
             (503, "<html>Busy", "h: HTTP status 503"),
         ] {
             let text = parse(status, body.as_bytes()).to_string();
