@@ -21,7 +21,7 @@ use crate::layout::{Base, FileName, Segment, SegmentId};
 use crate::prefetch::prefetch;
 use crate::reporter::{Reporter, Step};
 use crate::settings::SettingsError;
-use crate::storage::{self, Created, Page, Storage, StorageError};
+use crate::storage::{self, Created, Listed, Page, Storage, StorageError, StorageErrorKind};
 
 /// A storage that has never responded is probably misconfigured, so it gets little time.
 const FIRST_PATIENCE: Duration = Duration::from_secs(2);
@@ -44,7 +44,7 @@ pub struct Archive {
     pub(crate) keys: Keys,
     pub(crate) reporter: Arc<dyn Reporter>,
     has_responded: AtomicBool,
-    /// No failure of the storage is final.
+    /// No failure of the storage is final, except that of a delete.
     retries_forever: AtomicBool,
     pub(crate) failed_requests: AtomicU64,
     pub(crate) written_bytes: AtomicU64,
@@ -103,6 +103,15 @@ impl Archive {
         path: &str,
         attempt: impl Fn(&dyn Storage) -> Result<T, StorageError>,
     ) -> Result<T, FileError> {
+        self.retry(path, || self.retries_forever.load(Relaxed), attempt)
+    }
+
+    fn retry<T>(
+        &self,
+        path: &str,
+        must_succeed: impl Fn() -> bool,
+        attempt: impl Fn(&dyn Storage) -> Result<T, StorageError>,
+    ) -> Result<T, FileError> {
         let (start, mut pause, mut warn_at) = (Instant::now(), PAUSE_MIN, FIRST_PATIENCE);
         loop {
             let error = match attempt(&*self.storage) {
@@ -110,14 +119,17 @@ impl Archive {
                     self.has_responded.store(true, Relaxed);
                     return Ok(result);
                 }
+                Err(error) if error.kind == StorageErrorKind::Archived => {
+                    return Err(FileError::Archived(self.location(path)));
+                }
                 Err(error) => error,
             };
             self.failed_requests.fetch_add(1, Relaxed);
             let patience = if self.has_responded.load(Relaxed) { PATIENCE } else { FIRST_PATIENCE };
-            let may_retry =
-                error.is_transient && (start.elapsed() < patience || pause == PAUSE_MIN);
+            let may_retry = error.kind == StorageErrorKind::Transient
+                && (start.elapsed() < patience || pause == PAUSE_MIN);
             let error = FileError::Storage(self.location(path), error.text);
-            if !may_retry && !self.retries_forever.load(Relaxed) {
+            if !may_retry && !must_succeed() {
                 return Err(error);
             }
             if start.elapsed() >= warn_at {
@@ -134,14 +146,16 @@ impl Archive {
         directories.iter().try_for_each(|path| self.request(path, |it| it.prepare(path)))
     }
 
-    /// The files of one kind, with their sizes. Files with other names are ignored.
-    pub(crate) fn list<Name: FileName + FromStr>(&self) -> Result<BTreeMap<Name, u64>, FileError> {
+    /// The files of one kind. Files with other names are ignored.
+    pub(crate) fn list<Name: FileName + FromStr>(
+        &self,
+    ) -> Result<BTreeMap<Name, Listed>, FileError> {
         let parse = |text: &str| text.parse().ok().filter(|it: &Name| it.to_string() == text);
         let (mut listed, mut token) = (BTreeMap::new(), None);
         for _ in 0..PAGES_MAX {
             let list = |storage: &dyn Storage| storage.list(Name::DIRECTORY, token.as_deref());
             let Page { files, next } = self.request(Name::DIRECTORY, list)?;
-            listed.extend(files.iter().filter_map(|(name, bytes)| Some((parse(name)?, *bytes))));
+            listed.extend(files.iter().filter_map(|(name, it)| Some((parse(name)?, *it))));
             match next {
                 None => return Ok(listed),
                 _ if next == token => break,
@@ -160,8 +174,15 @@ impl Archive {
         self.request(&name.path(), |it| it.read(&name.path()))
     }
 
-    pub(crate) fn remove(&self, path: &str) -> Result<(), FileError> {
-        self.request(path, |it| it.remove(path))
+    /// Removes files in order, until one fails. A bucket may refuse deletes for years, so no other
+    /// work may wait for this.
+    pub(crate) fn remove_all(&self, paths: &[String]) -> Result<(), FileError> {
+        paths.iter().try_for_each(|path| self.retry(path, || false, |it| it.remove(path)))
+    }
+
+    /// Makes one attempt to remove a file that does no harm if it stays.
+    pub(crate) fn discard(&self, name: impl FileName) {
+        let _ = self.storage.remove(&name.path());
     }
 
     /// Reads a file. If `cluster_id` is given, it must belong to that cluster.
@@ -192,17 +213,19 @@ impl Archive {
 
     pub(crate) fn try_create(&self, path: &str, file: &[u8]) -> Result<Created, FileError> {
         self.request(path, |storage| match storage.create(path, file) {
-            // A server may refuse a large file that exists by closing the connection.
-            Err(error) if error.is_transient && storage.exists(path).unwrap_or(false) => {
-                Ok(Created::Exists)
-            }
+            // A server may refuse a large file that exists by closing the connection, and a locked
+            // one with an error of its own.
+            Err(_) if storage.exists(path).unwrap_or(false) => Ok(Created::Exists),
             created => created,
         })
     }
 
     /// Whether the storage itself refuses to create a file that exists.
     pub(crate) fn refuses_to_replace(&self, path: &str, file: &[u8]) -> Result<bool, FileError> {
-        Ok(self.request(path, |it| it.create(path, file))? == Created::Exists)
+        self.request(path, |storage| match storage.create(path, file) {
+            Err(error) if error.kind != StorageErrorKind::Transient => Ok(true),
+            created => Ok(created? == Created::Exists),
+        })
     }
 
     pub(crate) fn keeps_removed_files(&self) -> bool {

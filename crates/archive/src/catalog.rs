@@ -9,8 +9,9 @@ use kvstore::wire::feed::Moment;
 use crate::archive::{Archive, SEGMENTS_AHEAD};
 use crate::envelope::Envelope;
 use crate::error::{Error, FileError};
-use crate::layout::{Base, PartId, Segment, SegmentId};
+use crate::layout::{Base, BaseId, FileName, PartId, Segment, SegmentId};
 use crate::prefetch::prefetch;
+use crate::storage::Listed;
 
 /// The files that are kept. Those that wait to be deleted are left out.
 #[derive(Debug)]
@@ -19,11 +20,13 @@ pub struct Catalog {
     pub cluster_id: String,
     /// The last segment that is intact.
     pub(crate) head: (SegmentId, Segment),
-    /// Each file with its size.
-    pub(crate) segments: BTreeMap<SegmentId, u64>,
-    pub(crate) parts: BTreeMap<PartId, u64>,
+    pub(crate) segments: BTreeMap<SegmentId, Listed>,
+    pub(crate) parts: BTreeMap<PartId, Listed>,
     /// The bases whose descriptions are intact, oldest first.
     pub bases: Vec<Base>,
+    /// The bases whose descriptions are in an archive tier. Each has the time at which that was
+    /// written, which is after its moment.
+    pub(crate) archived: BTreeMap<BaseId, u64>,
     /// What is wrong with descriptions, and with the segments after `head`.
     pub(crate) problems: Vec<FileError>,
 }
@@ -41,7 +44,8 @@ pub struct Range {
     pub until_ms: u64,
     /// The last segment that a replay reads, if there is one.
     pub(crate) last_segment: Option<SegmentId>,
-    /// The problem that ends it, if that is neither a gap nor the end of the archive.
+    /// The problem that ends it, if that is neither a gap nor the end of the archive. If its last
+    /// segment is in an archive tier, the range may reach beyond `last`.
     pub problem: Option<FileError>,
 }
 
@@ -64,17 +68,23 @@ impl Catalog {
         ids.retain(|id| newest.as_ref().is_none_or(|it| it.id != *id));
         let (reader, cluster) = (Arc::clone(archive), cluster_id.clone());
         let read = move |id| reader.read::<Base>(id, Some(&cluster));
-        let mut bases = Vec::new();
-        for base in prefetch(ids.into_iter(), SEGMENTS_AHEAD, read) {
+        let (mut bases, mut archived) = (Vec::new(), BTreeMap::new());
+        for (id, base) in ids.iter().zip(prefetch(ids.iter().copied(), SEGMENTS_AHEAD, read)) {
             match base {
                 Ok(file) => bases.push(file.into_content()),
+                Err(FileError::Archived(_)) => drop(archived.insert(*id, u64::MAX)),
                 Err(error) if error.is_damage() => problems.push(error),
                 Err(error) => return Err(error),
             }
         }
+        if !archived.is_empty() {
+            for (id, listed) in archive.list::<BaseId>()? {
+                archived.entry(id).and_modify(|time_ms| *time_ms = listed.written_ms);
+            }
+        }
         bases.extend(newest);
         bases.sort_by_key(|base| base.id);
-        Ok(Some(Catalog { cluster_id, head, segments, parts, bases, problems }))
+        Ok(Some(Catalog { cluster_id, head, segments, parts, bases, archived, problems }))
     }
 
     /// Lists the files of an archive, and reads a few of them.
@@ -92,7 +102,7 @@ impl Catalog {
     /// The size of the files.
     #[must_use]
     pub fn bytes(&self) -> u64 {
-        self.segments.values().chain(self.parts.values()).sum()
+        self.segments.values().chain(self.parts.values()).map(|it| it.bytes).sum()
     }
 
     /// The period that stays restorable, if the archive records it.
@@ -113,10 +123,26 @@ impl Catalog {
         range.last_segment == Some(self.head.0)
     }
 
+    /// The descriptions in an archive tier whose bases are between two states, oldest first. The
+    /// catalog omits what only they can restore.
+    pub(crate) fn archived_between(
+        &self,
+        archive: &Archive,
+        (after, before): (Option<Moment>, Option<Moment>),
+    ) -> impl DoubleEndedIterator<Item = (u64, FileError)> {
+        let is_between = move |id: &BaseId| {
+            after.is_none_or(|it| it.index < id.index)
+                && before.is_none_or(|it| id.index < it.index)
+        };
+        let between = self.archived.iter().filter(move |(id, _)| is_between(id));
+        between.map(|(id, time_ms)| (*time_ms, FileError::Archived(archive.location(&id.path()))))
+    }
+
     /// The problems that were found without reading all files, sorted by their texts.
     pub fn known_problems(&self, archive: &Archive, ranges: &[Range]) -> Vec<FileError> {
         let parts = self.bases.iter().filter_map(|base| self.missing_part(base));
         let mut problems = self.problems.clone();
+        problems.extend(self.archived_between(archive, (None, None)).map(|(_, problem)| problem));
         problems.extend(parts.map(|id| archive.missing(id)));
         problems.extend(ranges.iter().filter_map(|range| range.problem.clone()));
         problems.sort_by_key(ToString::to_string);
@@ -148,8 +174,11 @@ impl Catalog {
             match ranges.last_mut() {
                 Some(range)
                     if range.last_segment >= Some(base.id.segment)
-                        && range.last.index >= base.id.index =>
+                        && (range.last.index >= base.id.index || range.is_open()) =>
                 {
+                    if range.last.index < base.id.index {
+                        range.last = base.moment;
+                    }
                     range.until_ms = range.until_ms.max(base.moment.time_ms);
                     range.bases.push(base.clone());
                 }
@@ -183,6 +212,10 @@ impl Catalog {
                     range.problem = Some(error);
                     continue;
                 }
+                // The search could otherwise take a request for each segment of the chain.
+                Err(error) if error.is_archived() => {
+                    return Ok(Range { last_segment: Some(id), problem: Some(error), ..range });
+                }
                 Err(error) => return Err(error),
             };
             if end.latest.index >= base.id.index {
@@ -198,10 +231,17 @@ impl Catalog {
     }
 }
 
+impl Range {
+    /// Whether only a replay can show how far it reaches.
+    pub(crate) fn is_open(&self) -> bool {
+        self.problem.as_ref().is_some_and(FileError::is_archived)
+    }
+}
+
 /// Returns the last intact segment.
 fn read_head(
     archive: &Archive,
-    segments: &BTreeMap<SegmentId, u64>,
+    segments: &BTreeMap<SegmentId, Listed>,
     problems: &mut Vec<FileError>,
 ) -> Result<Option<(SegmentId, Envelope<Segment>)>, FileError> {
     for &id in segments.keys().rev() {
@@ -215,12 +255,15 @@ fn read_head(
 }
 
 /// A listing of a directory may lack a file that was created meanwhile, and have a later one.
-fn fill_holes(archive: &Archive, segments: &mut BTreeMap<SegmentId, u64>) -> Result<(), FileError> {
+fn fill_holes(
+    archive: &Archive,
+    segments: &mut BTreeMap<SegmentId, Listed>,
+) -> Result<(), FileError> {
     let pairs = segments.keys().zip(segments.keys().skip(1));
     let holes = pairs.filter(|(id, next)| id.next() != **next).map(|(id, _)| id.next());
     for mut id in Vec::from_iter(holes) {
         while !segments.contains_key(&id) && archive.exists(id)? {
-            segments.insert(id, 0);
+            segments.insert(id, Listed::default());
             id = id.next();
         }
     }

@@ -118,11 +118,14 @@ impl Reader<'_> {
         let (query, reporter) = (self.query, &self.archive.reporter);
         let ranges = self.catalog.ranges(self.archive)?;
         let (Some(oldest), Some(newest)) = (ranges.first(), ranges.last()) else {
-            return Err(Error::NoBase);
+            let archived = self.catalog.archived_between(self.archive, (None, None)).next_back();
+            return Err(archived.map_or(Error::NoBase, |(_, problem)| problem.into()));
         };
         let mut gaps = Vec::new();
         let start = format!("the archive starts at {}", describe(oldest.first));
-        if query.reaches_before(oldest.first) {
+        if self.add_archived(None, oldest.first) {
+            reporter.note(&format!("the readable files start at {}", describe(oldest.first)));
+        } else if query.reaches_before(oldest.first) {
             gaps.push(start);
         } else if !query.starts_after(oldest.first) {
             reporter.note(&start);
@@ -136,7 +139,10 @@ impl Reader<'_> {
                 continue;
             }
             self.problems.extend(range.problem.clone());
-            if let Some(next) = next.filter(|next| next.revision > range.last.revision) {
+            if let Some(next) = next.filter(|next| next.revision > range.last.revision)
+                && !self.add_archived(Some(range.last), next)
+                && !range.is_open()
+            {
                 let (from, to) = (local(range.until_ms), describe(next));
                 gaps.push(format!("the archive has a gap from {from} to {to}"));
             }
@@ -150,6 +156,14 @@ impl Reader<'_> {
         Ok(Coverage { first, last, until_ms, shortfall, gaps })
     }
 
+    /// Records and returns whether the period may need a base between two states that is in an
+    /// archive tier.
+    fn add_archived(&mut self, after: Option<Moment>, before: Moment) -> bool {
+        let newest = self.catalog.archived_between(self.archive, (after, Some(before))).next_back();
+        let needed = newest.filter(|_| !self.query.starts_after(before));
+        needed.map(|(_, problem)| self.problems.push(problem)).is_some()
+    }
+
     fn read_range(&mut self, range: &Range) -> Result<ControlFlow<()>, Error> {
         let mut bases = range.bases.iter().peekable();
         while let Some(base) = bases.next() {
@@ -161,7 +175,7 @@ impl Reader<'_> {
             match self.replay(range, base, next)? {
                 Ok(Continue(())) => {}
                 Ok(Break(())) => return Ok(Break(())),
-                Err(problem) if problem.is_damage() => self.problems.push(problem),
+                Err(it) if it.is_damage() || it.is_archived() => self.problems.push(it),
                 Err(error) => return Err(error.into()),
             }
             // Without a later base, the archive cannot restore what has no time.
@@ -187,7 +201,7 @@ impl Reader<'_> {
             Ok(replay) => replay,
             Err(problem) => return Ok(Err(problem)),
         };
-        let mut sizes = self.catalog.segments.range(base.id.segment..=last).map(|(_, it)| *it);
+        let mut sizes = self.catalog.segments.range(base.id.segment..=last).map(|(_, it)| it.bytes);
         let step = archive.step("changes", sizes.clone().sum());
         let end = next.map_or(u64::MAX, |it| it.index);
         for segment in archive.segments((base.id.segment, last), cluster_id) {

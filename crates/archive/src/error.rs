@@ -83,6 +83,9 @@ pub enum FileError {
     /// The content is invalid.
     #[error("{0} is damaged: {1}")]
     Damaged(String, String),
+    /// A lifecycle rule has moved the file to offline storage, such as S3 Glacier.
+    #[error("{0} is in an archive tier")]
+    Archived(String),
     /// The file has a later format.
     #[error("{0} was written by a newer kvctl; use that version")]
     Version(String),
@@ -150,6 +153,12 @@ impl FileError {
     #[must_use]
     pub fn is_damage(&self) -> bool {
         matches!(self, FileError::Missing(_) | FileError::Damaged(..))
+    }
+
+    /// Whether the file exists, but must be rehydrated before it can be read.
+    #[must_use]
+    pub fn is_archived(&self) -> bool {
+        matches!(self, FileError::Archived(_))
     }
 
     /// Whether another private key would help.

@@ -4,7 +4,7 @@
 //! log/CHAIN-NUMBER         a segment: the log entries that follow those of the previous number
 //! parts/INDEX-SEGMENT-N    a piece of a base snapshot
 //! bases/INDEX-SEGMENT      the description of a complete base snapshot
-//! requests/NAME            a request to the running backup, which deletes it
+//! requests/NUMBER-KIND     an empty file: a request to the running backup, or its response
 //! ```
 //!
 //! A chain is a sequence of segments without a gap. Its first segment is empty.
@@ -71,16 +71,27 @@ pub(crate) struct WriterSettings {
     pub(crate) keep_seconds: Option<u64>,
     /// How often the writer looks for a [`Request`]; 0 once it has stopped.
     pub(crate) poll_ms: Option<u64>,
+    /// Whether the writer encrypts. Its successor needs this if it cannot read the newest base.
+    pub(crate) encrypts: Option<bool>,
 }
 
-/// What another `backup run` requests from the running one.
+/// A request of another `backup run` to the running one, or the response, which has its number.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Request {
-    /// The running backup deletes this file at once, to show that it runs. It contains a random
-    /// number, so that its writer can tell it from a later one.
+pub(crate) struct Request {
+    pub(crate) number: u64,
+    pub(crate) kind: RequestKind,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum RequestKind {
+    /// Pings have consecutive numbers, so the running backup waits for one name only.
     Ping,
-    /// It deletes this file when it has written a new base.
+    /// The running backup has seen the ping, and all requests before it.
+    Pong,
+    /// Its number is random.
     NewBase,
+    /// A base that began after that request is complete.
+    BaseDone,
 }
 
 /// How far a chain reaches.
@@ -132,6 +143,23 @@ impl Base {
     }
 }
 
+impl RequestKind {
+    const ALL: [RequestKind; 4] = [Self::Ping, Self::Pong, Self::NewBase, Self::BaseDone];
+
+    pub(crate) fn numbered(self, number: u64) -> Request {
+        Request { number, kind: self }
+    }
+
+    fn name(self) -> &'static str {
+        match self {
+            RequestKind::Ping => "ping",
+            RequestKind::Pong => "pong",
+            RequestKind::NewBase => "new-base",
+            RequestKind::BaseDone => "base-done",
+        }
+    }
+}
+
 impl FileName for SegmentId {
     const DIRECTORY: &str = "log";
 }
@@ -150,10 +178,7 @@ impl FileName for Request {
 
 impl fmt::Display for Request {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        formatter.write_str(match self {
-            Request::Ping => "ping",
-            Request::NewBase => "new-base",
-        })
+        write!(formatter, "{:010}-{}", self.number, self.kind.name())
     }
 }
 
@@ -200,5 +225,15 @@ impl FromStr for PartId {
 
     fn from_str(text: &str) -> Result<PartId, ()> {
         both(text.rsplit_once('-')).map(|(base, number)| PartId { base, number })
+    }
+}
+
+impl FromStr for Request {
+    type Err = ();
+
+    fn from_str(text: &str) -> Result<Request, ()> {
+        let (number, name): (u64, String) = both(text.split_once('-'))?;
+        let kind = RequestKind::ALL.into_iter().find(|kind| kind.name() == name);
+        kind.map(|kind| kind.numbered(number)).ok_or(())
     }
 }

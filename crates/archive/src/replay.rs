@@ -39,12 +39,15 @@ pub fn restore(
                 let progress = Progress::new(replay, base.moment, target);
                 return follow(archive, (catalog, range, base), progress);
             }
-            Err(problem) if problem.is_damage() || problem.is_about_keys() => problem,
+            Err(it) if it.is_damage() || it.is_about_keys() || it.is_archived() => it,
             Err(error) => return Err(error.into()),
         };
         first_problem.get_or_insert(problem);
     }
     let problem = first_problem.ok_or(Error::NoBase)?;
+    if problem.is_archived() {
+        return Err(problem.into());
+    }
     let fallback = match problem.is_about_keys() {
         true => Fallback::WithKey(range.last),
         false => fallback_to(
@@ -97,8 +100,18 @@ fn select_range<'a>(
     let problem = (before.and_then(|range| range.problem.clone()))
         .or(lost_part.map(|id| archive.missing(id)))
         .or(catalog.problems.first().filter(|_| !before.is_some_and(is_at_end)).cloned());
+    if let Some(range) =
+        before.filter(|it| it.is_open() || target.is_covered_by(it.last, it.until_ms))
+    {
+        return Ok(range);
+    }
+    let archived = || catalog.archived_between(archive, (before.map(|range| range.last), next));
+    let is_before_target =
+        |(time_ms, _): &(u64, _)| matches!(target, Target::Time(it) if *time_ms <= it);
+    if let Some((_, needed)) = archived().rfind(is_before_target).or_else(|| archived().next()) {
+        return Err(needed.into());
+    }
     let cause = match (before, problem) {
-        (Some(range), _) if target.is_covered_by(range.last, range.until_ms) => return Ok(range),
         (_, Some(problem)) => Cause::File(problem),
         (Some(range), None) if is_at_end(range) => {
             let cause = match target {
@@ -160,7 +173,7 @@ fn follow(
     mut progress: Progress,
 ) -> Result<(Replay, Moment), Error> {
     let Some(last) = range.last_segment else { return Ok(progress.best) };
-    let mut sizes = catalog.segments.range(base.id.segment..=last).map(|(_, bytes)| *bytes);
+    let mut sizes = catalog.segments.range(base.id.segment..=last).map(|(_, it)| it.bytes);
     let step = archive.step("changes", sizes.clone().sum());
     for segment in archive.segments((base.id.segment, last), &catalog.cluster_id) {
         let applied = match segment {
@@ -177,13 +190,21 @@ fn follow(
                 archive.reporter.warn(&format!("{problem}; later entries were not applied"));
                 break;
             }
+            Err(problem) if problem.is_archived() => return Err(problem.into()),
             Err(problem) => {
                 let fallback = Fallback::Earlier(progress.last);
                 return Err(unrestorable(archive, Cause::File(problem), Some(fallback), None));
             }
         }
     }
-    Ok(progress.best)
+    let is_certain = progress.is_final
+        || progress.has_target()
+        || progress.target.is_covered_by(range.last, range.until_ms);
+    match &range.problem {
+        // The file has been rehydrated just now, and the target is beyond it.
+        Some(problem) if range.is_open() && !is_certain => Err(problem.clone().into()),
+        _ => Ok(progress.best),
+    }
 }
 
 /// The entries of a segment that a replay has not applied yet.

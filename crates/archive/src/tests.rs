@@ -1,5 +1,7 @@
 //! Writers, crashes and retention on a storage in memory, without a cluster.
 
+mod tiers;
+
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
 use std::sync::{Arc, Mutex};
@@ -23,11 +25,14 @@ use crate::layout::{Base, BaseId, ChainEnd, SegmentId, WriterSettings};
 use crate::reporter::Reporter;
 use crate::run::retention::stored_period;
 use crate::run::writer::Writer;
-use crate::storage::{Created, Page, Storage, StorageError};
+use crate::storage::{Created, Listed, Page, Storage, StorageError, StorageErrorKind};
 use crate::target::Target;
 use crate::verify::verify;
 
 type Files = Arc<Mutex<BTreeMap<String, Vec<u8>>>>;
+
+/// The content of a file that is in an archive tier.
+const ARCHIVED: &[u8] = b"archived";
 
 /// The files as one process sees them. It crashes after `changes_left` changes.
 struct Memory {
@@ -38,7 +43,9 @@ struct Memory {
 impl Memory {
     fn count_change(&self) -> Result<(), StorageError> {
         let counted = self.changes_left.try_update(Relaxed, Relaxed, |it| it.checked_sub(1));
-        counted.map(drop).map_err(|_| StorageError { text: "crash".into(), is_transient: false })
+        counted
+            .map(drop)
+            .map_err(|_| StorageError { text: "crash".into(), kind: StorageErrorKind::Refused })
     }
 }
 
@@ -54,7 +61,11 @@ impl Storage for Memory {
     fn list(&self, directory: &str, _: Option<&str>) -> Result<Page, StorageError> {
         let files = self.files.lock().unwrap();
         let names = files.keys().filter_map(|it| it.strip_prefix(directory)?.strip_prefix('/'));
-        Ok(Page { files: names.map(|name| (name.to_owned(), 1)).collect(), next: None })
+        // A description is written two entries after the index in its name.
+        let written_ms = |name: &str| name.parse::<BaseId>().map_or(0, |id| 10 * (id.index + 2));
+        let listed =
+            |name: &str| (name.to_owned(), Listed { bytes: 1, written_ms: written_ms(name) });
+        Ok(Page { files: names.map(listed).collect(), next: None })
     }
 
     fn exists(&self, path: &str) -> Result<bool, StorageError> {
@@ -62,7 +73,12 @@ impl Storage for Memory {
     }
 
     fn read(&self, path: &str) -> Result<Option<Vec<u8>>, StorageError> {
-        Ok(self.files.lock().unwrap().get(path).cloned())
+        match self.files.lock().unwrap().get(path) {
+            Some(file) if file == ARCHIVED => {
+                Err(StorageError { text: String::new(), kind: StorageErrorKind::Archived })
+            }
+            file => Ok(file.cloned()),
+        }
     }
 
     fn create(&self, path: &str, content: &[u8]) -> Result<Created, StorageError> {

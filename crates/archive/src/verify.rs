@@ -24,6 +24,8 @@ pub struct Findings {
     pub ranges: Vec<Range>,
     /// What is wrong with the other files.
     pub problems: Vec<FileError>,
+    /// The segments in an archive tier, and one such file of each base. They count as intact.
+    pub archived: Vec<FileError>,
 }
 
 /// Reads every file. Without a private key, it checks only the checksums of encrypted files.
@@ -48,12 +50,16 @@ fn verify_once(archive: &Arc<Archive>, mut catalog: Catalog) -> Result<Findings,
     let mut problems = catalog.problems.clone();
     let intact = verify_segments(archive, &catalog, &step, &mut problems)?;
     for base in std::mem::take(&mut catalog.bases) {
-        if unless_fatal(verify_base(archive, &catalog, &base, &step), &mut problems)?.is_some() {
+        let verified = verify_base(archive, &catalog, &base, &step);
+        let is_archived = verified.as_ref().is_err_and(FileError::is_archived);
+        if unless_fatal(verified, &mut problems)?.is_some() || is_archived {
             catalog.bases.push(base);
         }
     }
     let ranges = catalog.intact_ranges(archive, |id| intact.contains(&id))?;
-    Ok(Findings { catalog, ranges, problems })
+    problems.extend(catalog.archived_between(archive, (None, None)).map(|(_, problem)| problem));
+    let (archived, problems) = problems.into_iter().partition(FileError::is_archived);
+    Ok(Findings { catalog, ranges, problems, archived })
 }
 
 /// Records a problem of a file. A failure of the storage ends the verification.
@@ -87,12 +93,13 @@ fn verify_segments(
     };
     let files = prefetch(catalog.segments.keys().copied(), SEGMENTS_AHEAD, read);
     let oldest = catalog.head.1.kept.first();
-    let mut expected = Some(oldest.map_or(SegmentId::FIRST, |base| base.segment));
+    // After an unread segment, either its chain continues or the next one begins.
+    let mut expected = vec![oldest.map_or(SegmentId::FIRST, |base| base.segment)];
     let (mut intact, mut previous_end) = (BTreeSet::new(), None);
-    for ((&id, bytes), file) in catalog.segments.iter().zip(files) {
-        step.advance(*bytes);
-        if let Some(missing) = expected.take().filter(|expected| *expected != id) {
-            problems.push(archive.missing(missing));
+    for ((&id, listed), file) in catalog.segments.iter().zip(files) {
+        step.advance(listed.bytes);
+        if let Some(missing) = expected.first().filter(|_| !expected.contains(&id)) {
+            problems.push(archive.missing(*missing));
             previous_end = None;
         }
         let end = previous_end.take();
@@ -100,9 +107,14 @@ fn verify_segments(
             true => Ok(file.into_content()),
             false => Err(file.damaged("it does not continue the previous segment")),
         });
+        expected.clear();
+        if file.as_ref().is_err_and(FileError::is_archived) {
+            intact.insert(id);
+            expected = vec![id.next(), id.next_chain()];
+        }
         let Some(segment) = unless_fatal(file, problems)? else { continue };
         intact.insert(id);
-        expected = Some(if segment.is_last { id.next_chain() } else { id.next() });
+        expected.push(if segment.is_last { id.next_chain() } else { id.next() });
         previous_end = (!segment.is_last).then_some(segment.end.index);
     }
     Ok(intact)
@@ -114,7 +126,9 @@ fn verify_base(
     base: &Base,
     step: &Step<'_>,
 ) -> Result<(), FileError> {
-    let stored = base.part_ids().map_while(|id| catalog.parts.get(&id)).sum::<u64>();
+    // The parts after one in an archive tier are not read.
+    catalog.missing_part(base).map_or(Ok(()), |id| Err(archive.missing(id)))?;
+    let stored = base.part_ids().map_while(|id| Some(catalog.parts.get(&id)?.bytes)).sum::<u64>();
     let on_read = |_| step.advance(stored / u64::from(base.parts.max(1)));
     if !archive.keys.decrypts() && !base.recipients.is_empty() {
         return archive.check_parts((base, &catalog.cluster_id), || on_read(0));

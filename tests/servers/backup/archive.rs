@@ -11,7 +11,8 @@ use super::bucket::{Bucket, Fault};
 use super::{KVCTL, LIMIT, sh_in, started, write};
 
 /// A test vector of age's specification, and another key.
-const PUBLIC_KEY: &str = "age1zvkyg2lqzraa2lnjvqej32nkuu0ues2s82hzrye869xeexvn73equnujwj";
+pub(super) const PUBLIC_KEY: &str =
+    "age1zvkyg2lqzraa2lnjvqej32nkuu0ues2s82hzrye869xeexvn73equnujwj";
 const PRIVATE_KEY: &str =
     "AGE-SECRET-KEY-1GFPYYSJZGFPYYSJZGFPYYSJZGFPYYSJZGFPYYSJZGFPYYSJZGFPQ4EGAEX";
 const OTHER_KEY: &str =
@@ -62,7 +63,7 @@ pub(super) fn backing_up(cluster: &Cluster, options: &str) -> (Archive, Backgrou
     (archive, backup)
 }
 
-fn stop(mut backup: Background) {
+pub(super) fn stop(mut backup: Background) {
     backup.signal(Signal::TERM);
     assert_eq!(backup.wait(), Some(0));
 }
@@ -346,7 +347,7 @@ fn a_backup_continues_if_the_storage_refuses_requests_for_missing_objects() {
     bucket.set_fault(&cluster, Fault::ExpiredToken);
     cluster.sh("kvctl set a 1").expect_code(0);
     backup.wait_for_text("/log/");
-    backup.wait_for_text("requests/ping");
+    backup.wait_for_text("/requests");
     let printed = backup.wait_for_text("ExpiredToken; renew the credentials");
     assert!(!printed.contains("Bad Request"), "{printed}");
     bucket.set_fault(&cluster, Fault::HidesMissing);

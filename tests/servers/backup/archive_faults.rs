@@ -213,7 +213,6 @@ fn check_bucket(create: fn(&Cluster) -> Bucket) {
     let line = format!("{} kvctl backup run {destination}", bucket.variables_with_key());
     let backup = cluster.background(&format!("{line} --keep 1s --interval 300ms"));
     backup.wait_for_text("wrote a base");
-    // This waits for the running backup to delete a file.
     let archive = Archive::in_bucket(&bucket, &destination);
     archive.command(&cluster, "run", "--new-base").expect_text(0, "running backup wrote a base");
     eventually("the first base to expire", LIMIT, || {

@@ -6,6 +6,7 @@ mod bad_snapshots;
 mod bucket;
 mod export_import;
 mod history;
+mod platforms;
 mod replaced;
 mod restore;
 mod revert;

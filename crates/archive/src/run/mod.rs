@@ -30,7 +30,7 @@ use self::writer::Writer;
 use crate::archive::Archive;
 use crate::catalog::Catalog;
 use crate::error::Error;
-use crate::layout::{Base, ChainEnd, FileName, Request, WriterSettings};
+use crate::layout::{Base, ChainEnd, WriterSettings};
 use crate::settings::SettingsError;
 use crate::time::{describe, now_ms};
 
@@ -97,17 +97,10 @@ struct BaseSchedule {
     uploaded: Option<Base>,
     /// When the last attempt failed, and the pause after that.
     failed: Option<(Instant, Duration)>,
-    request: BaseRequest,
-}
-
-/// The progress of `--new-base`, whether this process or another one was started with it.
-#[derive(Clone, Copy, Default, PartialEq, Eq)]
-enum BaseRequest {
-    #[default]
-    None,
-    Waiting,
-    /// The current attempt began after the request, and so satisfies it.
-    Begun,
+    /// The requests for a base that no attempt has begun after. `None` is the own `--new-base`.
+    waiting: Vec<Option<u64>>,
+    /// The requests that the current attempt satisfies.
+    begun: Vec<Option<u64>>,
 }
 
 fn join<T>(thread: JoinHandle<T>) -> T {
@@ -120,14 +113,20 @@ fn check_encryption(
     catalog: &Catalog,
     options: &Options,
 ) -> Result<(), SettingsError> {
-    match catalog.bases.last().and_then(|base| base.recipients.first()) {
-        Some(key) if !(archive.keys.encrypts() || options.no_encryption) => {
-            Err(SettingsError::new("the archive is encrypted, but --recipient is missing")
-                .detail(format!("its key is {}", key.escape_debug()))
-                .hint("add --recipient KEY, or --no-encryption to continue without encryption"))
+    let newest = catalog.bases.last();
+    let detail = match newest.and_then(|base| base.recipients.first()) {
+        _ if archive.keys.encrypts() || options.no_encryption => return Ok(()),
+        Some(key) => format!("its key is {}", key.escape_debug()),
+        None if catalog.archived.keys().next_back() > newest.map(|base| &base.id)
+            && catalog.head.1.settings.encrypts != Some(false) =>
+        {
+            "its newest base is in an archive tier, so its key is unknown".to_owned()
         }
-        _ => Ok(()),
-    }
+        None => return Ok(()),
+    };
+    Err(SettingsError::new("the archive is encrypted, but --recipient is missing")
+        .detail(detail)
+        .hint("add --recipient KEY, or --no-encryption to continue without encryption"))
 }
 
 impl Backup {
@@ -166,13 +165,12 @@ impl Backup {
         let settings = WriterSettings {
             keep_seconds: keep.map(|it| it.as_secs()),
             poll_ms: Some(poll_interval.as_millis() as u64),
+            encrypts: Some(archive.keys.encrypts()),
         };
         let responder = Responder::spawn(Arc::clone(&archive), source.clone(), poll_interval);
         let writer = Writer::open(Arc::clone(&archive), source.cluster_id(), catalog, settings)?;
         let (mut bases, cluster_ms, current_ms) = (BaseSchedule::default(), 0, None);
-        if options.new_base || archive.exists(Request::NewBase)? {
-            bases.request = BaseRequest::Waiting;
-        }
+        bases.waiting.extend(options.new_base.then_some(None));
         let backup = Backup {
             archive,
             source,
@@ -275,13 +273,7 @@ impl Backup {
 
     fn maintain_bases(&mut self) -> Result<(), Error> {
         self.collect_base();
-        // The request is repeated until its file is deleted, which may just have happened.
-        if self.responder.take_base_request()
-            && self.bases.request == BaseRequest::None
-            && self.archive.exists(Request::NewBase)?
-        {
-            self.bases.request = BaseRequest::Waiting;
-        }
+        self.bases.waiting.extend(self.responder.take_base_requests().map(Some));
         let reached = self.writer.end().map_or(0, |end| end.latest.index);
         if let Some(base) = self.bases.uploaded.take_if(|base| base.id.index <= reached) {
             self.commit_base(base)?;
@@ -303,7 +295,7 @@ impl Backup {
         let is_paused = self.bases.failed.is_some_and(|(at, pause)| at.elapsed() < pause);
         let is_outdated = |base: &Base| {
             let age_ms = self.cluster_ms.saturating_sub(base.moment.time_ms);
-            self.bases.request != BaseRequest::None
+            !(self.bases.waiting.is_empty() && self.bases.begun.is_empty())
                 || Duration::from_millis(age_ms) >= self.options.base_every
                 || self.writer.bytes_since_base() > base.bytes.max(BASE_AFTER_BYTES_MIN)
                 || base.recipients != self.archive.keys.recipient_names()
@@ -317,9 +309,7 @@ impl Backup {
     fn start_base(&mut self, begun: Option<Download>) {
         let (source, archive) = (self.source.clone(), Arc::clone(&self.archive));
         let segment = self.writer.begin_base();
-        if self.bases.request == BaseRequest::Waiting {
-            self.bases.request = BaseRequest::Begun;
-        }
+        self.bases.begun.append(&mut self.bases.waiting);
         self.bases.running = Some(thread::spawn(move || {
             let download = begun.map_or_else(|| Download::begin(&source), Ok)?;
             download.upload(&source, &archive, segment)
@@ -342,9 +332,8 @@ impl Backup {
         let text =
             format!("wrote a base of {} at {}", format_size(base.bytes), describe(base.moment));
         self.writer.commit_base(base)?;
-        if self.bases.request == BaseRequest::Begun {
-            self.bases.request = BaseRequest::None;
-            self.archive.remove(&Request::NewBase.path())?;
+        for number in self.bases.begun.drain(..).flatten() {
+            requests::confirm_base(&self.archive, number)?;
         }
         self.report_progress();
         self.archive.reporter.note(&text);

@@ -1,9 +1,10 @@
 //! Lets a second `backup run` find the running one, so that it does not take the archive over.
 //!
-//! The storage is all that the two processes share, so they exchange the files of [`Request`].
-//! This is not the lock of the archive: if the running backup responds too late, it is taken over
-//! as after a crash.
+//! The storage is all that the two processes share, so they exchange the files of [`Request`]. Both
+//! only create files, because a bucket may refuse deletes. This is not the lock of the archive: if
+//! the running backup responds too late, it is taken over as after a crash.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
 use std::thread::{self, sleep};
@@ -16,7 +17,9 @@ use super::{Options, TICK};
 use crate::archive::Archive;
 use crate::catalog::Catalog;
 use crate::error::{Error, FileError};
+use crate::layout::RequestKind::{BaseDone, NewBase, Ping, Pong};
 use crate::layout::{FileName, Request};
+use crate::storage::Listed;
 
 /// A running backup looks for requests at each `--interval`, and at least this often.
 pub(super) const POLL_INTERVAL_MAX: Duration = Duration::from_secs(2);
@@ -33,9 +36,17 @@ const SILENCE_MAX: Duration = Duration::from_mins(2);
 /// A process that waits for another one reads the storage this often.
 const CHECK_INTERVAL: Duration = TICK.saturating_mul(5);
 
+/// A process that waits for a base checks this often that the backup still runs.
+const PING_INTERVAL: Duration = Duration::from_secs(30);
+
+/// A request and its response are deleted once they are this much older than the last ping.
+const REQUEST_AGE_MS_MAX: u64 = 3_600_000;
+
+type Requests = BTreeMap<Request, Listed>;
+
 /// Responds to requests until it is dropped.
 pub(super) struct Responder {
-    base_requests: Receiver<()>,
+    base_requests: Receiver<u64>,
     _stop: Sender<()>,
 }
 
@@ -54,30 +65,94 @@ impl Responder {
     /// It has its own thread, because the writer may be waiting for the cluster.
     pub(super) fn spawn(archive: Arc<Archive>, source: Source, interval: Duration) -> Responder {
         let ((request_base, base_requests), (_stop, stopped)) = (channel(), channel());
-        let respond = move || -> Result<(), FileError> {
-            // A backup that is about to stop leaves the archive to its successor.
-            if archive.exists(Request::Ping)? && !source.is_stopping() {
-                if archive.exists(Request::NewBase)? {
-                    // The writer may have failed, and the process is then about to exit.
-                    let _ = request_base.send(());
-                }
-                archive.remove(&Request::Ping.path())?;
-            }
-            Ok(())
-        };
         thread::spawn(move || {
-            while stopped.recv_timeout(interval) == Err(RecvTimeoutError::Timeout) {
+            let mut mailbox =
+                Mailbox { archive, request_base, next_ping: None, bases: BTreeSet::new() };
+            // A backup that is about to stop leaves the archive to its successor.
+            while !source.is_stopping() {
                 // The writer reports the failures of the storage.
-                let _ = respond();
+                let _ = mailbox.respond();
+                if stopped.recv_timeout(interval) != Err(RecvTimeoutError::Timeout) {
+                    break;
+                }
             }
         });
         Responder { base_requests, _stop }
     }
 
-    /// Whether a base was requested since the last call.
-    pub(super) fn take_base_request(&self) -> bool {
-        self.base_requests.try_iter().count() > 0
+    /// The numbers of the requests for a base that have arrived since the last call.
+    pub(super) fn take_base_requests(&self) -> impl Iterator<Item = u64> {
+        self.base_requests.try_iter()
     }
+}
+
+/// The state of a responder's thread.
+struct Mailbox {
+    archive: Arc<Archive>,
+    request_base: Sender<u64>,
+    /// `None` until the requests from before the start have been listed.
+    next_ping: Option<u64>,
+    /// The requests for a base that were passed on.
+    bases: BTreeSet<u64>,
+}
+
+impl Mailbox {
+    fn respond(&mut self) -> Result<(), FileError> {
+        if let Some(number) = self.next_ping
+            && !is_present(&self.archive, Ping.numbered(number))?
+        {
+            return Ok(());
+        }
+        let requests: Requests = self.archive.list()?;
+        for request in requests.keys().filter(|it| is_pending(&requests, **it)) {
+            if request.kind == Ping {
+                self.archive.try_create(&Pong.numbered(request.number).path(), &[])?;
+            } else if self.bases.insert(request.number) {
+                // The writer may have failed, and the process is then about to exit.
+                let _ = self.request_base.send(request.number);
+            }
+        }
+        self.next_ping = Some(next_ping(&requests));
+        let (archive, obsolete) = (Arc::clone(&self.archive), obsolete(&requests));
+        // The files are empty, so it does not matter if they stay.
+        thread::spawn(move || archive.remove_all(&obsolete));
+        Ok(())
+    }
+}
+
+/// Reads the file, because a bucket takes a further request to confirm a negative `HEAD`.
+fn is_present(archive: &Archive, request: Request) -> Result<bool, FileError> {
+    Ok(archive.read_bytes(request)?.is_some())
+}
+
+fn is_pending(requests: &Requests, Request { number, kind }: Request) -> bool {
+    match kind {
+        Ping => !requests.contains_key(&Pong.numbered(number)),
+        NewBase => !requests.contains_key(&BaseDone.numbered(number)),
+        Pong | BaseDone => false,
+    }
+}
+
+fn last_ping(requests: &Requests) -> Option<(&Request, &Listed)> {
+    requests.iter().rfind(|(request, _)| request.kind == Ping)
+}
+
+fn next_ping(requests: &Requests) -> u64 {
+    last_ping(requests).map_or(0, |(ping, _)| ping.number.saturating_add(1))
+}
+
+/// The paths of the files for which no process waits, each request before its response. The last
+/// ping stays, because the next number follows from it.
+fn obsolete(requests: &Requests) -> Vec<String> {
+    let cutoff_ms =
+        last_ping(requests).map_or(0, |(_, it)| it.written_ms.saturating_sub(REQUEST_AGE_MS_MAX));
+    let old = requests.iter().filter(|(_, listed)| listed.written_ms < cutoff_ms);
+    old.filter(|(it, _)| !is_pending(requests, **it)).map(|(it, _)| it.path()).collect()
+}
+
+/// Tells the process that has made a request for a base that it is complete.
+pub(super) fn confirm_base(archive: &Archive, number: u64) -> Result<(), FileError> {
+    archive.try_create(&BaseDone.numbered(number).path(), &[]).map(drop)
 }
 
 /// Leaves the archive to a running backup, if there is one. Only `--new-base` is passed on to it.
@@ -128,26 +203,25 @@ fn differing_option(
 
 /// Waits until the running backup has written a base. The request outlives a restart of that one.
 fn request_base(archive: &Archive, source: &Source) -> Result<(), Error> {
-    archive.try_create(&Request::NewBase.path(), &[])?;
+    let number = getrandom::u64().map_err(Error::local)?;
+    archive.try_create(&NewBase.numbered(number).path(), &[])?;
     archive.reporter.note("waiting for the running backup to write a base");
+    let is_done = || is_present(archive, BaseDone.numbered(number));
     // The running backup looks for the request whenever it finds a ping.
-    while ping(archive, source, SILENCE_MAX)? {
-        if !archive.exists(Request::NewBase)? {
-            archive.reporter.note("the running backup wrote a base");
-            return Ok(());
-        }
+    while ping(archive, source, SILENCE_MAX)? && !wait_for(source, PING_INTERVAL, is_done)? {}
+    if !is_done()? {
+        return Err(if source.is_stopping() { Error::BaseNotAwaited } else { Error::NoResponse });
     }
-    Err(if source.is_stopping() { Error::BaseNotAwaited } else { Error::NoResponse })
+    archive.reporter.note("the running backup wrote a base");
+    Ok(())
 }
 
 /// Whether a running backup responds in time.
-fn ping(archive: &Archive, source: &Source, timeout: Duration) -> Result<bool, Error> {
-    let tag = getrandom::u64().map_err(Error::local)?;
-    // If another process is waiting too, its file serves both. It may replace the file at once.
-    archive.try_create(&Request::Ping.path(), tag.to_string().as_bytes())?;
-    let Some(sent) = archive.read_bytes(Request::Ping)? else { return Ok(true) };
-    let is_removed = || Ok(archive.read_bytes(Request::Ping)?.is_none_or(|found| found != sent));
-    Ok(wait_for(source, timeout, is_removed)?)
+fn ping(archive: &Archive, source: &Source, timeout: Duration) -> Result<bool, FileError> {
+    let number = next_ping(&archive.list()?);
+    // If another process has just taken this number, its file serves both.
+    archive.try_create(&Ping.numbered(number).path(), &[])?;
+    wait_for(source, timeout, || is_present(archive, Pong.numbered(number)))
 }
 
 /// What follows if no backup has responded.
@@ -173,4 +247,25 @@ fn wait_for(
         }
     }
     Ok(false)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn old_requests_are_deleted_except_the_last_ping_and_those_without_a_response() {
+        let files =
+            [(Ping, 0, 0), (Pong, 0, 0), (NewBase, 7, 0), (NewBase, 8, 0), (BaseDone, 8, 2)];
+        let mut requests = Requests::new();
+        let mut add = |(kind, number, hours): (crate::layout::RequestKind, u64, u64)| {
+            requests
+                .insert(kind.numbered(number), Listed { bytes: 0, written_ms: hours * 3_600_000 });
+            obsolete(&requests)
+        };
+        assert!(files.into_iter().all(|file| add(file).is_empty()));
+        let expected = ["0000000000-ping", "0000000000-pong", "0000000008-new-base"];
+        assert_eq!(add((Ping, 1, 2)), expected.map(|name| format!("requests/{name}")));
+        assert_eq!(next_ping(&requests), 2);
+    }
 }

@@ -7,6 +7,7 @@ use crate::archive::Archive;
 use crate::catalog::Catalog;
 use crate::error::FileError;
 use crate::layout::{Base, BaseId, FileName, PartId, SegmentId};
+use crate::storage::Listed;
 
 const KEEP_DEFAULT: Duration = Duration::from_hours(7 * 24);
 
@@ -26,10 +27,14 @@ pub(crate) fn stored_period(catalog: Option<&Catalog>) -> Option<Duration> {
     head.settings.keep_seconds.map(Duration::from_secs).or(inferred)
 }
 
-/// The bases from which every moment from `cutoff_ms` on can be reached, oldest first.
-pub(super) fn candidates(bases: &[Base], cutoff_ms: u64) -> impl Iterator<Item = &Base> {
+/// The bases from which every moment from `cutoff_ms` on can be reached, oldest first. `times` has
+/// for each base a time that is not before its moment.
+pub(super) fn candidates(
+    times: &BTreeMap<BaseId, u64>,
+    cutoff_ms: u64,
+) -> impl Iterator<Item = BaseId> {
     // A clock may have gone back, so a later base can have an earlier time.
-    bases.iter().take_while(move |base| base.moment.time_ms <= cutoff_ms)
+    times.iter().take_while(move |(_, time_ms)| **time_ms <= cutoff_ms).map(|(id, _)| *id)
 }
 
 /// What a deletion is based on. Making it takes long, because it reads a base.
@@ -38,40 +43,47 @@ pub(super) struct Survey {
     pub(super) oldest_needed: Option<BaseId>,
     /// The later candidates, which are not intact.
     pub(super) damaged: Vec<(BaseId, FileError)>,
-    segments: BTreeMap<SegmentId, u64>,
-    parts: BTreeMap<PartId, u64>,
-    bases: BTreeMap<BaseId, u64>,
+    segments: BTreeMap<SegmentId, Listed>,
+    parts: BTreeMap<PartId, Listed>,
+    bases: BTreeMap<BaseId, Listed>,
 }
 
 impl Survey {
     pub(super) fn new(
         archive: &Archive,
         cluster_id: &str,
-        candidates: &[Base],
+        candidates: &[BaseId],
     ) -> Result<Survey, FileError> {
-        let (mut oldest_needed, mut damaged) = (None, Vec::new());
-        for base in candidates.iter().rev() {
-            let described = archive.read::<Base>(base.id, Some(cluster_id));
-            match described.and_then(|_| archive.check_parts((base, cluster_id), || {})) {
-                Ok(()) => {
-                    oldest_needed = Some(base.id);
-                    break;
-                }
-                Err(error) if error.is_damage() => damaged.push((base.id, error)),
-                Err(error) => return Err(error),
+        let (segments, parts, bases) = (archive.list()?, archive.list()?, archive.list()?);
+        let mut survey =
+            Survey { oldest_needed: None, damaged: Vec::new(), segments, parts, bases };
+        for &id in candidates.iter().rev() {
+            match survey.check_base(archive, id, cluster_id) {
+                Err(error) if error.is_damage() => survey.damaged.push((id, error)),
+                Err(error) if !error.is_archived() => return Err(error),
+                // A file in an archive tier cannot be read back, and must not stop the expiry.
+                _ => return Ok(Survey { oldest_needed: Some(id), ..survey }),
             }
         }
-        let (segments, parts, bases) = (archive.list()?, archive.list()?, archive.list()?);
-        Ok(Survey { oldest_needed, damaged, segments, parts, bases })
+        Ok(survey)
     }
 
-    /// The paths of the files that the bases `kept` do not need. Segments are in ascending order.
-    pub(super) fn expired(&self, kept: &[BaseId]) -> Vec<String> {
+    fn check_base(&self, archive: &Archive, id: BaseId, cluster_id: &str) -> Result<(), FileError> {
+        let require = |part| self.parts.get(&part).map(drop).ok_or_else(|| archive.missing(part));
+        require(PartId { base: id, number: 0 })?;
+        let base = archive.read::<Base>(id, Some(cluster_id))?.into_content();
+        base.part_ids().try_for_each(require)?;
+        archive.check_parts((&base, cluster_id), || {})
+    }
+
+    /// The paths of the descriptions, parts and segments that the bases `kept` do not need, each in
+    /// ascending order.
+    pub(super) fn expired(&self, kept: &[BaseId]) -> [Vec<String>; 3] {
         let is_unneeded = |id: &BaseId| kept.binary_search(id).is_err();
         let bases = self.bases.keys().filter(|id| is_unneeded(id)).map(|id| id.path());
         let parts = self.parts.keys().filter(|id| is_unneeded(&id.base)).map(|id| id.path());
         let first_segment = kept.first().map(|base| base.segment);
         let segments = self.segments.keys().filter(|id| Some(**id) < first_segment);
-        bases.chain(parts).chain(segments.map(|id| id.path())).collect()
+        [bases.collect(), parts.collect(), segments.map(|id| id.path()).collect()]
     }
 }

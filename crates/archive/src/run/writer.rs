@@ -5,6 +5,7 @@
 //! ended, and which files have expired. A writer that another has overtaken can therefore do no
 //! more than upload parts that no base refers to.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
@@ -35,8 +36,10 @@ pub(crate) struct Writer {
     pub(super) settings: WriterSettings,
     /// The last segment. Its `base` has been described.
     head: Option<(SegmentId, Segment)>,
-    /// The complete bases that are kept, oldest first.
+    /// The complete bases that are kept and can be read, oldest first.
     bases: Vec<Base>,
+    /// The time of each of those bases, and of those in an archive tier.
+    base_times: BTreeMap<BaseId, u64>,
     written_at: Instant,
     /// The buffers of the last segment, which are kept for their capacity.
     body: BytesMut,
@@ -92,6 +95,7 @@ impl Writer {
             settings,
             head: None,
             bases: Vec::new(),
+            base_times: BTreeMap::new(),
             written_at: Instant::now(),
             body: BytesMut::new(),
             file: Vec::new(),
@@ -124,6 +128,8 @@ impl Writer {
         let has_ended = head.is_last && last == id;
         head.is_last |= last != id || ranges.last().is_some_and(is_broken);
         self.bases = ranges.into_iter().flat_map(|range| range.bases).collect();
+        self.base_times = catalog.archived;
+        self.base_times.extend(self.bases.iter().map(|base| (base.id, base.moment.time_ms)));
         self.head = Some((last, head.clone()));
         if has_ended { Ok(()) } else { self.write_empty(|segment| segment.is_last = head.is_last) }
     }
@@ -201,6 +207,7 @@ impl Writer {
             segment.bytes_since_base = segment.bytes_since_base.saturating_sub(covered);
         })?;
         self.describe(&base)?;
+        self.base_times.insert(base.id, base.moment.time_ms);
         self.bases.push(base);
         Ok(())
     }
@@ -217,12 +224,12 @@ impl Writer {
         if let Some(finished) = self.surveying.take_if(|thread| thread.is_finished()) {
             return self.delete(join(finished)?);
         }
-        let wanted = retention::candidates(&self.bases, cutoff_ms).last().map(|base| base.id);
+        let wanted = retention::candidates(&self.base_times, cutoff_ms).last();
         if self.cleaned_for != Some(wanted) && !self.is_cleaning() {
             self.cleaned_for = Some(wanted);
             let oldest = self.head.as_ref().and_then(|(_, head)| head.kept.first());
-            let candidates = retention::candidates(&self.bases, cutoff_ms);
-            let later = Vec::from_iter(candidates.filter(|it| Some(&it.id) > oldest).cloned());
+            let candidates = retention::candidates(&self.base_times, cutoff_ms);
+            let later = Vec::from_iter(candidates.filter(|id| Some(id) > oldest));
             let (archive, cluster_id) = (Arc::clone(&self.archive), self.cluster_id.clone());
             self.surveying =
                 Some(thread::spawn(move || Survey::new(&archive, &cluster_id, &later)));
@@ -234,20 +241,27 @@ impl Writer {
         for (id, problem) in &survey.damaged {
             self.archive.reporter.warn(&format!("{problem}; an older base is kept in its place"));
             self.bases.retain(|base| base.id != *id);
+            self.base_times.remove(id);
         }
         let mut kept = self.head.as_ref().map_or(Vec::new(), |(_, head)| head.kept.clone());
         kept.retain(|id| Some(*id) >= survey.oldest_needed);
         let expired = survey.expired(&kept);
-        if expired.is_empty() {
+        if expired.iter().all(Vec::is_empty) {
             return Ok(());
         }
         // The survey precedes this segment, so it has no file of a writer that takes over later.
         self.write_empty(|segment| segment.kept = kept)?;
         self.bases.retain(|base| Some(base.id) >= survey.oldest_needed);
+        self.base_times.retain(|id, _| Some(*id) >= survey.oldest_needed);
         let archive = Arc::clone(&self.archive);
         self.deleting = Some(thread::spawn(move || {
-            let removed = expired.iter().try_for_each(|path| archive.remove(path));
-            removed.unwrap_or_else(|error| archive.reporter.warn(&error.to_string()));
+            // A young part of an abandoned base may be locked, while older segments are not.
+            let results = expired.map(|paths| archive.remove_all(&paths));
+            if let Some(error) = results.into_iter().find_map(Result::err) {
+                archive.reporter.warn(&format!(
+                    "expired files stay until an attempt after a later base can delete them: {error}"
+                ));
+            }
         }));
         Ok(())
     }
@@ -278,13 +292,13 @@ impl Writer {
         if let Some((previous, _)) = self.head
             && !self.archive.exists(previous)?
         {
-            self.archive.remove(&id.path())?;
+            self.archive.discard(id);
             return Err(FileError::Conflict(self.archive.location(&previous.path())).into());
         }
         if self.head.is_none() && self.archive.list::<SegmentId>()?.len() > 1 {
             // Another writer may have just continued this segment.
             if !self.archive.exists(id.next())? {
-                self.archive.remove(&id.path())?;
+                self.archive.discard(id);
             }
             return Err(FileError::Conflict(self.archive.location(&id.path())).into());
         }

@@ -7,7 +7,7 @@ use std::path::PathBuf;
 
 use tempfile::NamedTempFile;
 
-use super::{Created, Page, Storage, StorageError};
+use super::{Created, Listed, Page, Storage, StorageError, StorageErrorKind};
 use crate::envelope::FILE_BYTES_MAX;
 use crate::layout::{FileName, Request, SegmentId};
 
@@ -15,7 +15,7 @@ pub(super) struct Directory(pub(super) PathBuf);
 
 impl From<io::Error> for StorageError {
     fn from(error: io::Error) -> StorageError {
-        StorageError { text: error.to_string(), is_transient: false }
+        StorageError { text: error.to_string(), kind: StorageErrorKind::Refused }
     }
 }
 
@@ -62,7 +62,11 @@ impl Storage for Directory {
         for entry in unless_missing(fs::read_dir(self.0.join(directory)))?.into_iter().flatten() {
             let entry = entry?;
             let metadata = unless_missing(fs::metadata(entry.path()))?.filter(|it| it.is_file());
-            files.extend(entry.file_name().into_string().ok().zip(metadata.map(|it| it.len())));
+            let listed = metadata.map(|it| Listed {
+                bytes: it.len(),
+                written_ms: it.mtime().saturating_mul(1000).try_into().unwrap_or(0),
+            });
+            files.extend(entry.file_name().into_string().ok().zip(listed));
         }
         Ok(Page { files, next: None })
     }

@@ -10,8 +10,24 @@ use crate::settings::SettingsError;
 #[derive(Debug)]
 pub(crate) struct StorageError {
     pub(crate) text: String,
+    pub(crate) kind: StorageErrorKind,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum StorageErrorKind {
     /// The same request may succeed later.
-    pub(crate) is_transient: bool,
+    Transient,
+    /// It fails until a setting or a permission is changed.
+    Refused,
+    /// The file is in an archive tier, and cannot be read until it is rehydrated.
+    Archived,
+}
+
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Listed {
+    pub(crate) bytes: u64,
+    /// When the file was written, on the clock of the storage.
+    pub(crate) written_ms: u64,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -22,8 +38,7 @@ pub(crate) enum Created {
 
 #[derive(Debug)]
 pub(crate) struct Page {
-    /// Names and sizes.
-    pub(crate) files: Vec<(String, u64)>,
+    pub(crate) files: Vec<(String, Listed)>,
     pub(crate) next: Option<String>,
 }
 

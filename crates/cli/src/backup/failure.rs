@@ -68,6 +68,9 @@ impl From<FileError> for Failure {
         match &error {
             FileError::Storage(..) | FileError::Version(_) => failure(Exit::Unexpected),
             FileError::Missing(_) | FileError::Damaged(..) => failure(Exit::Damaged),
+            FileError::Archived(_) => failure(Exit::Refused)
+                .hint("rehydrate it in the object store, and retry")
+                .hint("for the other files that a restore needs, see: kvctl help backup"),
             FileError::NoKey(_) | FileError::WrongKey(_) => failure(Exit::Usage),
             FileError::Conflict(_) => failure(Exit::Refused)
                 .detail("this backup has stopped, so that the archive stays consistent")
@@ -134,6 +137,9 @@ pub(crate) fn check_coverage(archive: &Archive, coverage: Coverage) -> Result<()
     };
     Err(match shortfall {
         None => return Ok(()),
+        Some(Shortfall::File(error)) if error.is_archived() => {
+            explained(error.into()).hint("to exclude older files, use --since")
+        }
         Some(Shortfall::File(error)) => {
             explained(error.into()).hint(verify_hint(&archive.location("")))
         }

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::io::{self, Write};
 
-use archive::{Catalog, Range};
+use archive::{Catalog, FileError, Range};
 use kvstore::config::Age;
 use serde_json::{Value, json};
 
@@ -19,10 +19,22 @@ pub(super) fn run(console: &Console, args: &ArchiveArgs) -> Result<(), Failure> 
     let catalog = Catalog::require(&archive)?;
     let ranges = catalog.ranges(&archive)?;
     console.print(&Listing { catalog: &catalog, ranges: &ranges })?;
-    let mut problems = catalog.known_problems(&archive, &ranges).into_iter();
+    let problems = catalog.known_problems(&archive, &ranges).into_iter();
+    let (archived, problems): (Vec<_>, Vec<_>) = problems.partition(FileError::is_archived);
+    warn_of_archived(console, &archived, "the list may omit older moments");
+    let mut problems = problems.into_iter();
     let Some(first) = problems.next() else { return Ok(()) };
     let failure = problems.take(20).map(|it| it.to_string()).fold(first.into(), Failure::detail);
     Err(failure.hint(verify_hint(&archive.location(""))))
+}
+
+/// Files in an archive tier are no fault, so they get one line.
+pub(super) fn warn_of_archived(console: &Console, archived: &[FileError], consequence: &str) {
+    match archived {
+        [] => {}
+        [only] => console.warn(&format!("{only}; {consequence}")),
+        [first, ..] => console.warn(&format!("{first}, and so are other files; {consequence}")),
+    }
 }
 
 pub(super) struct Listing<'a> {
@@ -51,7 +63,7 @@ impl Answer for Listing<'_> {
         }
         match ranges.last() {
             None => {
-                writeln!(out, "nothing can be restored, because no base is complete and intact")
+                writeln!(out, "nothing can be restored, because no base is complete and readable")
             }
             Some(range) if range.problem.is_none() && !catalog.ends_with(range) => {
                 writeln!(out, "gap       later changes have no complete base yet")

@@ -4,7 +4,7 @@ use archive::time::revision_and_time;
 use archive::{Fallback, FileError, Findings, verify};
 
 use super::failure::with_fallback;
-use super::list::Listing;
+use super::list::{Listing, warn_of_archived};
 use crate::args::VerifyArchiveArgs;
 use crate::exit::Exit;
 use crate::failure::Failure;
@@ -15,7 +15,7 @@ const SHOWN_MAX: usize = 20;
 
 pub(super) fn run(console: &Console, args: &VerifyArchiveArgs) -> Result<(), Failure> {
     let archive = super::open(args.archive.source(), &args.keys, console)?;
-    let Findings { catalog, ranges, problems } = verify(&archive)?;
+    let Findings { catalog, ranges, problems, archived } = verify(&archive)?;
     // Without the key, the list would wrongly suggest that data was lost.
     if !problems.iter().any(FileError::is_about_keys) {
         console.print(&Listing { catalog: &catalog, ranges: &ranges })?;
@@ -24,11 +24,16 @@ pub(super) fn run(console: &Console, args: &VerifyArchiveArgs) -> Result<(), Fai
     {
         console.warn("only the checksums of encrypted files were verified; add --identity FILE");
     }
+    warn_of_archived(console, &archived, "files in that tier are not verified");
     let Some((first, others)) = problems.split_first() else {
-        if ranges.is_empty() {
+        if ranges.is_empty() && archived.is_empty() {
             return Err(Failure::new(Exit::Refused, "the archive has no complete base yet"));
         }
-        console.note("all files are intact");
+        console.note(if archived.is_empty() {
+            "all files are intact"
+        } else {
+            "all other files are intact"
+        });
         return Ok(());
     };
     let more = others.len().checked_sub(SHOWN_MAX).filter(|count| *count > 0);

@@ -1,15 +1,20 @@
-//! A mock of S3 and of Google's XML API, which lists its objects in small pages.
+//! A mock of S3, of Google's XML API and of Azure, which lists its objects in small pages.
 
 use std::collections::BTreeMap;
+use std::time::SystemTime;
 
 use super::message::{Request, error, response};
 use super::{Api, Fault};
 
 const PAGE_OBJECTS: usize = 7;
-const HEADERS: &str = "ETag: \"1\"\r\nLast-Modified: Sun, 27 Dec 2026 12:00:00 GMT\r\n";
+pub(super) const HEADERS: &str = "ETag: \"1\"\r\nLast-Modified: Sun, 27 Dec 2026 12:00:00 GMT\r\n";
 
 #[derive(Default)]
-pub(super) struct Objects(BTreeMap<String, Vec<u8>>);
+pub(super) struct Objects {
+    stored: BTreeMap<String, (Vec<u8>, SystemTime)>,
+    /// The keys that are in an archive tier.
+    pub(super) archived: Vec<String>,
+}
 
 fn decoded(text: &str) -> String {
     let text = text.replace('+', " ");
@@ -21,66 +26,105 @@ fn decoded(text: &str) -> String {
 }
 
 impl Objects {
+    pub(super) fn keys(&self) -> Vec<String> {
+        self.stored.keys().cloned().collect()
+    }
+
     pub(super) fn respond(&mut self, request: &Request, api: Api, fault: Fault) -> Vec<u8> {
         let words = Vec::from_iter(request.head.split(' '));
-        let Some(key) =
-            words[1].strip_prefix("/backups").map(|it| decoded(it.trim_start_matches('/')))
+        let target = words[1].trim_start_matches("/devstoreaccount1");
+        let (path, query) = target.split_once('?').unwrap_or((target, ""));
+        let Some(key) = path.strip_prefix("/backups").map(|it| decoded(it.trim_start_matches('/')))
         else {
             return error(request, 404, "NoSuchBucket");
         };
         // Google ignores `If-None-Match` in a write. The generation 0 means that no object exists.
         let (condition, login, version) = match api {
-            Api::Google => {
-                ("x-goog-if-generation-match: 0", "Bearer ey", "x-goog-generation: 7\r\n")
+            Api::Google => (
+                "x-goog-if-generation-match: 0",
+                "authorization: Bearer ey",
+                "x-goog-generation: 7\r\n",
+            ),
+            Api::Azure => ("if-none-match: *", "sig=", ""),
+            Api::S3 if fault == Fault::Versioned => {
+                ("if-none-match: *", "authorization: AWS4", "x-amz-version-id: 7\r\n")
             }
-            _ if fault == Fault::Versioned => {
-                ("if-none-match: *", "AWS4", "x-amz-version-id: 7\r\n")
-            }
-            _ => ("if-none-match: *", "AWS4", ""),
+            Api::S3 => ("if-none-match: *", "authorization: AWS4", ""),
         };
         let is_conditional = request.head.contains(condition) && fault != Fault::IgnoresConditions;
-        match (words[0], self.0.get(&key)) {
-            _ if !request.head.contains(&format!("authorization: {login}")) => {
-                error(request, 401, "AuthenticationRequired")
-            }
-            ("GET", _) if key.starts_with('?') => {
-                response(200, "", self.list(&key[1..]).as_bytes())
+        // The status and the code of S3, Google and Azure.
+        let refuse = |errors: [(u16, &str); 3]| {
+            error(request, errors[api as usize].0, errors[api as usize].1)
+        };
+        let denied = (403, "AccessDenied");
+        let locked = [denied, (403, "RetentionPolicyNotMet"), (409, "BlobImmutableDueToPolicy")];
+        match (words[0], self.stored.get(&key)) {
+            _ if !request.head.contains(login) => error(request, 401, "AuthenticationRequired"),
+            ("GET", _) if key.is_empty() => {
+                response(200, "", self.list(&decoded(query), api).as_bytes())
             }
             ("PUT", _) if fault == Fault::ReadOnly => error(request, 403, "AccessDenied"),
             ("PUT", _) if fault == Fault::RejectsConditions => {
                 error(request, 501, "NotImplemented")
             }
-            ("PUT", Some(_)) if is_conditional => error(request, 412, "PreconditionFailed"),
+            ("PUT" | "DELETE", Some(_)) if fault == Fault::RefusesDeletes => refuse(locked),
+            ("PUT", Some(_)) if is_conditional => {
+                let failed = (412, "PreconditionFailed");
+                refuse([failed, failed, (409, "BlobAlreadyExists")])
+            }
             ("PUT", _) => {
-                self.0.insert(key, request.body.clone());
+                self.stored.insert(key, (request.body.clone(), SystemTime::now()));
                 response(200, &[HEADERS, version].concat(), b"")
             }
             ("DELETE", Some(_)) => {
-                self.0.remove(&key);
+                self.stored.remove(&key);
                 response(204, "", b"")
             }
-            ("GET", Some(object)) => response(200, HEADERS, object),
-            (_, Some(_)) => response(200, HEADERS, b""),
-            ("GET" | "HEAD", None) if fault == Fault::HidesMissing => {
-                error(request, 403, "AccessDenied")
+            ("GET", Some(_)) if self.archived.contains(&key) => {
+                let offline = (403, "InvalidObjectState");
+                refuse([offline, offline, (409, "BlobArchived")])
             }
-            (_, None) => error(request, 404, "NoSuchKey"),
+            ("GET", Some((object, _))) => response(200, HEADERS, object),
+            (_, Some(_)) => response(200, HEADERS, b""),
+            ("GET" | "HEAD", None) if fault == Fault::HidesMissing => refuse([denied; 3]),
+            (_, None) => refuse([(404, "NoSuchKey"), (404, "NoSuchKey"), (404, "BlobNotFound")]),
         }
     }
 
-    fn list(&self, query: &str) -> String {
+    fn list(&self, query: &str, api: Api) -> String {
         let field = |name| query.split('&').find_map(|it| it.strip_prefix(name)).unwrap_or("");
-        let (prefix, after) = (field("prefix="), field("continuation-token="));
-        let listed = self.0.iter().filter(|(key, _)| key.starts_with(prefix) && ***key > *after);
+        let (prefix, after) =
+            (field("prefix="), field("continuation-token=").max(field("marker=")));
+        let listed =
+            self.stored.iter().filter(|(key, _)| key.starts_with(prefix) && ***key > *after);
         let page = Vec::from_iter(listed.take(PAGE_OBJECTS));
-        let objects = String::from_iter(page.iter().map(|(key, object)| {
-            let time = "<LastModified>2026-12-27T12:00:00.000Z</LastModified>";
-            format!("<Contents><Key>{key}</Key><Size>{}</Size>{time}</Contents>", object.len())
+        let objects = String::from_iter(page.iter().map(|(key, (object, time))| {
+            let (size, time) = (object.len(), jiff::Timestamp::try_from(*time).unwrap());
+            match api {
+                Api::Azure => format!(
+                    "<Blob><Name>{key}</Name><Properties><Last-Modified>{}</Last-Modified>\
+                     <Content-Length>{size}</Content-Length><Content-Type/></Properties></Blob>",
+                    time.strftime("%a, %d %b %Y %T GMT")
+                ),
+                _ => format!(
+                    "<Contents><Key>{key}</Key><Size>{size}</Size>\
+                     <LastModified>{time:.3}</LastModified></Contents>"
+                ),
+            }
         }));
-        let next = page.get(PAGE_OBJECTS - 1).map_or(String::new(), |(key, _)| {
-            format!("<NextContinuationToken>{key}</NextContinuationToken>")
-                + "<IsTruncated>true</IsTruncated>"
+        let next = page.get(PAGE_OBJECTS - 1).map_or(String::new(), |(key, _)| match api {
+            Api::Azure => format!("<NextMarker>{key}</NextMarker>"),
+            _ => {
+                format!("<NextContinuationToken>{key}</NextContinuationToken>")
+                    + "<IsTruncated>true</IsTruncated>"
+            }
         });
-        format!("<ListBucketResult xmlns=\"urn:s3\">{objects}{next}</ListBucketResult>")
+        match api {
+            Api::Azure => format!(
+                "<EnumerationResults><Prefix>{prefix}</Prefix><Blobs>{objects}</Blobs>{next}\
+                 </EnumerationResults>"
+            ),
+            _ => format!("<ListBucketResult xmlns=\"urn:s3\">{objects}{next}</ListBucketResult>"),
+        }
     }
 }

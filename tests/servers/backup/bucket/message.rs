@@ -2,6 +2,7 @@
 
 use std::io::{self, BufRead, BufReader, Read, Write};
 use std::net::{SocketAddrV4, TcpStream};
+use std::time::Duration;
 
 pub(super) struct Request {
     pub(super) head: String,
@@ -17,15 +18,25 @@ pub(super) fn response(status: u16, headers: &str, body: &[u8]) -> Vec<u8> {
 
 pub(super) fn error(request: &Request, status: u16, code: &str) -> Vec<u8> {
     let body = format!("<Error><Code>{code}</Code></Error>");
-    response(status, "", if request.head.starts_with("HEAD") { b"" } else { body.as_bytes() })
+    // Only Azure names the cause in a header, which a response to HEAD has too.
+    let header = if request.head.contains("x-ms-version") {
+        format!("x-ms-error-code: {code}\r\n")
+    } else {
+        String::new()
+    };
+    response(status, &header, if request.head.starts_with("HEAD") { b"" } else { body.as_bytes() })
 }
 
 impl Request {
-    pub(super) fn read(stream: &TcpStream) -> io::Result<Request> {
+    pub(super) fn read(stream: &TcpStream, bytes_per_second: Option<usize>) -> io::Result<Request> {
         let mut input = BufReader::new(stream);
         let head = read_head(&mut input)?;
         let mut body = vec![0; length(&head)];
-        input.read_exact(&mut body).map(|()| Request { head, body })
+        for chunk in body.chunks_mut(bytes_per_second.map_or(usize::MAX, |it| it / 10)) {
+            input.read_exact(chunk)?;
+            bytes_per_second.inspect(|_| std::thread::sleep(Duration::from_millis(100)));
+        }
+        Ok(Request { head, body })
     }
 
     /// Does not wait for the end of the connection, which SeaweedFS sometimes leaves open.

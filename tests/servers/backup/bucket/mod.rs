@@ -4,6 +4,7 @@ mod memory;
 mod message;
 mod server;
 
+use std::collections::BTreeSet;
 use std::io::{self, Write};
 use std::net::{SocketAddrV4, TcpStream};
 use std::sync::{Arc, Mutex};
@@ -12,7 +13,7 @@ use std::thread;
 use serde_json::json;
 use verify::cluster::{Cluster, Listener, free_addresses};
 
-use self::memory::Objects;
+use self::memory::{HEADERS, Objects};
 use self::message::{Request, error};
 use self::server::{AZURITE_KEY, AZURITE_SIGNATURE, Product, Server};
 use super::write;
@@ -34,6 +35,14 @@ pub(super) enum Fault {
     Versioned,
     /// A gateway responds to every request with a page of its own, and status 200.
     Maintenance,
+    /// A gateway responds to the first request for each object, with a 404 or a page of its own.
+    Gateway,
+    /// Deletes are refused, as with append-only credentials or a retention lock.
+    RefusesDeletes,
+    /// A body is read at 150 kB/s.
+    SlowLink,
+    /// The server's clock is years behind.
+    SkewedClock,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -49,6 +58,8 @@ struct State {
     requests: u64,
     further_pages: u64,
     objects: Objects,
+    /// The first lines of the requests to which the gateway has responded.
+    intercepted: BTreeSet<String>,
 }
 
 pub(super) struct Bucket {
@@ -72,6 +83,10 @@ impl Bucket {
         });
         write(cluster, "google.json", key.to_string());
         Bucket::listen(Api::Google, None)
+    }
+
+    pub(super) fn azure() -> Bucket {
+        Bucket::listen(Api::Azure, None)
     }
 
     /// Uses the program in `OBJECT_STORE_BIN` if that is set, and otherwise the mock of S3.
@@ -128,6 +143,15 @@ impl Bucket {
         self.state.lock().unwrap().further_pages
     }
 
+    pub(super) fn keys(&self) -> Vec<String> {
+        self.state.lock().unwrap().objects.keys()
+    }
+
+    /// Moves objects to an archive tier, and rehydrates all others.
+    pub(super) fn set_archived(&self, keys: &[String]) {
+        self.state.lock().unwrap().objects.archived = keys.to_vec();
+    }
+
     pub(super) fn set_fault(&mut self, cluster: &Cluster, fault: Fault) {
         // A server that is starting may claim that the bucket is empty.
         self.server.iter_mut().for_each(|it| it.set_running(cluster, fault != Fault::Down));
@@ -141,7 +165,8 @@ fn serve(
     api: Api,
     upstream: Option<SocketAddrV4>,
 ) -> io::Result<()> {
-    let mut request = Request::read(stream)?;
+    let is_slow = state.lock().unwrap().fault == Fault::SlowLink;
+    let mut request = Request::read(stream, is_slow.then_some(150_000))?;
     let mut state = state.lock().unwrap();
     let (fault, is_put) = (state.fault, request.head.starts_with("PUT"));
     state.requests += 1;
@@ -154,7 +179,24 @@ fn serve(
     }
     let period = if upstream.is_some() { 101 } else { 11 };
     let turn = (fault == Fault::Flaky).then_some(state.requests % period);
+    let line = request.head.lines().next().unwrap_or_default().to_owned();
     let response = match (turn, upstream) {
+        _ if fault == Fault::Gateway && state.intercepted.insert(line) => {
+            let (status, kind, text) = match state.intercepted.len() % 3 {
+                0 => (200, "text/html", "<html>Later</html>"),
+                _ => (404, "text/plain", "404 page not found"),
+            };
+            let body = if request.head.starts_with("HEAD") { "" } else { text };
+            message::response(
+                status,
+                &format!("Content-Type: {kind}\r\n{HEADERS}"),
+                body.as_bytes(),
+            )
+        }
+        _ if fault == Fault::SkewedClock => {
+            let body = b"<Error><Code>RequestTimeTooSkewed</Code></Error>";
+            message::response(403, "Date: Wed, 01 Jan 2020 00:00:00 GMT\r\n", body)
+        }
         _ if fault == Fault::Down => return Ok(()),
         _ if fault == Fault::ExpiredToken => error(&request, 400, "ExpiredToken"),
         _ if fault == Fault::Maintenance => message::response(200, "", b"<html>Later</html>"),

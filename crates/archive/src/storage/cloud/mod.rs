@@ -27,7 +27,7 @@ use tokio::runtime::{Builder, Handle};
 
 use self::client::ConnectionError;
 use self::response::ErrorResponse;
-use super::{Created, Page, Storage, StorageError};
+use super::{Created, Listed, Page, Storage, StorageError, StorageErrorKind};
 use crate::destination::{BucketUrl, Service, StorageOptions};
 use crate::settings::SettingsError;
 use kvstore::escape::visible;
@@ -77,16 +77,18 @@ fn root_cause(error: &(dyn Error + 'static)) -> String {
 impl From<object_store::Error> for StorageError {
     fn from(error: object_store::Error) -> StorageError {
         if let Some(response) = find_cause::<ErrorResponse>(&error) {
-            let (text, is_transient) = (response.to_string(), response.is_transient());
-            return StorageError { text, is_transient };
+            return StorageError { text: response.to_string(), kind: response.kind() };
         }
         let connection = find_cause::<ConnectionError>(&error).map(ToString::to_string);
         // The error of the parser would quote the response, which may have credentials.
         let malformed = find_cause::<serde_json::Error>(&error)
             .map(|_| "the response with the credentials is malformed".to_owned());
         let cause = root_cause(&error).replace("failed to parse header value", INVALID_KEY);
-        let is_transient = !matches!(error, object_store::Error::NotFound { .. });
-        StorageError { text: connection.or(malformed).unwrap_or(cause), is_transient }
+        let kind = match error {
+            object_store::Error::NotFound { .. } => StorageErrorKind::Refused,
+            _ => StorageErrorKind::Transient,
+        };
+        StorageError { text: connection.or(malformed).unwrap_or(cause), kind }
     }
 }
 
@@ -112,8 +114,10 @@ impl Bucket {
     }
 
     fn key(&self, path: &str) -> Result<Path, StorageError> {
-        Path::parse(format!("{}{path}", self.url.prefix))
-            .map_err(|error| StorageError { text: root_cause(&error), is_transient: false })
+        Path::parse(format!("{}{path}", self.url.prefix)).map_err(|error| StorageError {
+            text: root_cause(&error),
+            kind: StorageErrorKind::Refused,
+        })
     }
 
     /// The names are relative to `prefix`.
@@ -126,7 +130,9 @@ impl Bucket {
         };
         let page = self.runtime.block_on(self.store.list_paginated(Some(&prefix), options))?;
         let files = page.result.objects.iter().filter_map(|object| {
-            Some((object.location.as_ref().strip_prefix(&prefix)?.to_owned(), object.size))
+            let written_ms = object.last_modified.timestamp_millis().try_into().unwrap_or(0);
+            let name = object.location.as_ref().strip_prefix(&prefix)?.to_owned();
+            Some((name, Listed { bytes: object.size, written_ms }))
         });
         Ok(Page { files: files.collect(), next: page.page_token.filter(|it| !it.is_empty()) })
     }
@@ -155,6 +161,7 @@ impl Bucket {
 /// missing object, a gateway has a 404 of its own, and the response to `HEAD` names no cause.
 fn is_ambiguous(error: &object_store::Error) -> bool {
     find_cause::<ErrorResponse>(error)
+        .filter(|it| it.kind() != StorageErrorKind::Archived)
         .is_some_and(|it| matches!(it.status.as_u16(), 400 | 403) || it.is_unexplained_404())
 }
 

@@ -10,6 +10,8 @@ use serde::Deserialize;
 
 use kvstore::escape::visible;
 
+use crate::storage::StorageErrorKind;
+
 /// S3 and Azure refuse a signature if the clocks differ by this much.
 const CLOCK_SKEW_MAX: Duration = Duration::from_mins(15);
 
@@ -101,7 +103,22 @@ impl ErrorResponse {
             && !self.code.ends_with("NotFound")
     }
 
-    pub(super) fn is_transient(&self) -> bool {
+    pub(super) fn kind(&self) -> StorageErrorKind {
+        match self.code.as_str() {
+            "InvalidObjectState" | "BlobArchived" | "BlobBeingRehydrated" => {
+                StorageErrorKind::Archived
+            }
+            _ if self.is_transient() && !self.is_locked() => StorageErrorKind::Transient,
+            _ => StorageErrorKind::Refused,
+        }
+    }
+
+    /// Whether a retention policy or a legal hold of Azure or Google protects the object.
+    fn is_locked(&self) -> bool {
+        self.code.starts_with("BlobImmutable") || self.code == "RetentionPolicyNotMet"
+    }
+
+    fn is_transient(&self) -> bool {
         self.status.is_server_error() && self.status != StatusCode::NOT_IMPLEMENTED
             || matches!(self.status.as_u16(), 408 | 409 | 429)
             || matches!(self.code.as_str(), "RequestTimeout" | "IDPCommunicationError")
@@ -135,6 +152,7 @@ impl ErrorResponse {
                 ));
             }
             _ if self.code == "RequestTimeTooSkewed" => "synchronize the clock of this machine",
+            _ if self.is_locked() => return None,
             _ if self.is_expiry() => "renew the credentials",
             _ if self.rejects_the_condition() => {
                 "the storage does not support conditional writes (If-None-Match), without which \
