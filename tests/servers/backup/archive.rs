@@ -204,7 +204,12 @@ fn a_backup_that_was_down_too_long_records_a_gap_and_old_files_expire() {
     eventually("old files to expire", LIMIT, || {
         (!files(&cluster, "log").iter().any(is_of_old_chain)).then_some(())
     });
-    assert_eq!([files(&cluster, "bases").len(), files(&cluster, "parts").len()], [1, 1]);
+    assert_eq!(files(&cluster, "bases").len(), 1);
+    assert!(
+        !files(&cluster, "parts")
+            .iter()
+            .any(|it| it.to_string_lossy().contains("-000001-0000000000-"))
+    );
     extract(2).expect_text(13, "before the start");
     extract(after_gap).expect_code(0);
     archive.command(&cluster, "verify", "").expect_code(0);

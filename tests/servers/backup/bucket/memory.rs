@@ -38,6 +38,9 @@ impl Objects {
         else {
             return error(request, 404, "NoSuchBucket");
         };
+        if query.contains("comp=batch") {
+            return self.respond_to_batch(request, fault);
+        }
         // Google ignores `If-None-Match` in a write. The generation 0 means that no object exists.
         let (condition, login, version) = match api {
             Api::Google => (
@@ -89,6 +92,17 @@ impl Objects {
             ("GET" | "HEAD", None) if fault == Fault::HidesMissing => refuse([denied; 3]),
             (_, None) => refuse([(404, "NoSuchKey"), (404, "NoSuchKey"), (404, "BlobNotFound")]),
         }
+    }
+
+    /// Azure's client sends each delete as the only part of a batch.
+    fn respond_to_batch(&mut self, batch: &Request, fault: Fault) -> Vec<u8> {
+        let body = str::from_utf8(&batch.body).unwrap();
+        let line = body.lines().find(|line| line.starts_with("DELETE ")).unwrap();
+        let request = Request { head: format!("{line}\r\n{}", batch.head), body: Vec::new() };
+        let head = b"--b\r\nContent-Type: application/http\r\nContent-ID: 0\r\n\r\n";
+        let body =
+            [head, &self.respond(&request, Api::Azure, fault)[..], b"\r\n--b--\r\n"].concat();
+        response(202, "Content-Type: multipart/mixed; boundary=b\r\n", &body)
     }
 
     fn list(&self, query: &str, api: Api) -> String {

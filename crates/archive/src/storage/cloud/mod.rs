@@ -86,6 +86,10 @@ impl From<object_store::Error> for StorageError {
         let cause = root_cause(&error).replace("failed to parse header value", INVALID_KEY);
         let kind = match error {
             object_store::Error::NotFound { .. } => StorageErrorKind::Refused,
+            // A delete at Azure is a part of a batch, whose status `object_store` has only as text.
+            _ if cause.ends_with("(code: 403)") || cause.ends_with("(code: 409)") => {
+                StorageErrorKind::Refused
+            }
             _ => StorageErrorKind::Transient,
         };
         StorageError { text: connection.or(malformed).unwrap_or(cause), kind }
