@@ -123,16 +123,17 @@ impl Catalog {
         range.last_segment == Some(self.head.0)
     }
 
-    /// The descriptions in an archive tier whose bases are between two states, oldest first. The
+    /// The descriptions in an archive tier whose bases are between two ranges, oldest first. The
     /// catalog omits what only they can restore.
     pub(crate) fn archived_between(
         &self,
         archive: &Archive,
-        (after, before): (Option<Moment>, Option<Moment>),
+        (after, before): (Option<&Range>, Option<&Range>),
     ) -> impl DoubleEndedIterator<Item = (u64, FileError)> {
+        // The bases of an idle cluster have the same index.
         let is_between = move |id: &BaseId| {
-            after.is_none_or(|it| it.index < id.index)
-                && before.is_none_or(|it| id.index < it.index)
+            after.is_none_or(|it| it.last.index < id.index || it.last_segment < Some(id.segment))
+                && before.and_then(|it| it.bases.first()).is_none_or(|base| *id < base.id)
         };
         let between = self.archived.iter().filter(move |(id, _)| is_between(id));
         between.map(|(id, time_ms)| (*time_ms, FileError::Archived(archive.location(&id.path()))))

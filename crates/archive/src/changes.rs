@@ -123,7 +123,7 @@ impl Reader<'_> {
         };
         let mut gaps = Vec::new();
         let start = format!("the archive starts at {}", describe(oldest.first));
-        if self.add_archived(None, oldest.first) {
+        if self.add_archived(None, oldest) {
             reporter.note(&format!("the readable files start at {}", describe(oldest.first)));
         } else if query.reaches_before(oldest.first) {
             gaps.push(start);
@@ -134,16 +134,18 @@ impl Reader<'_> {
             if range.first.time_ms > query.until_ms || self.read_range(range)?.is_break() {
                 break;
             }
-            let next = ranges.get(place + 1).map(|it| it.first);
-            if range.until_ms >= query.until_ms || next.is_some_and(|it| query.starts_after(it)) {
+            let next = ranges.get(place + 1);
+            if range.until_ms >= query.until_ms
+                || next.is_some_and(|it| query.starts_after(it.first))
+            {
                 continue;
             }
             self.problems.extend(range.problem.clone());
-            if let Some(next) = next.filter(|next| next.revision > range.last.revision)
-                && !self.add_archived(Some(range.last), next)
+            if let Some(next) = next.filter(|next| next.first.revision > range.last.revision)
+                && !self.add_archived(Some(range), next)
                 && !range.is_open()
             {
-                let (from, to) = (local(range.until_ms), describe(next));
+                let (from, to) = (local(range.until_ms), describe(next.first));
                 gaps.push(format!("the archive has a gap from {from} to {to}"));
             }
         }
@@ -156,11 +158,11 @@ impl Reader<'_> {
         Ok(Coverage { first, last, until_ms, shortfall, gaps })
     }
 
-    /// Records and returns whether the period may need a base between two states that is in an
+    /// Records and returns whether the period may need a base between two ranges that is in an
     /// archive tier.
-    fn add_archived(&mut self, after: Option<Moment>, before: Moment) -> bool {
+    fn add_archived(&mut self, after: Option<&Range>, before: &Range) -> bool {
         let newest = self.catalog.archived_between(self.archive, (after, Some(before))).next_back();
-        let needed = newest.filter(|_| !self.query.starts_after(before));
+        let needed = newest.filter(|_| !self.query.starts_after(before.first));
         needed.map(|(_, problem)| self.problems.push(problem)).is_some()
     }
 

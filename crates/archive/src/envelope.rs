@@ -17,7 +17,7 @@ use zstd::bulk::Compressor;
 use crate::error::FileError;
 use crate::keys::Keys;
 
-const MAGIC: &[u8; 8] = b"KVCTLARC";
+pub(crate) const MAGIC: &[u8; 8] = b"KVCTLARC";
 const FORMAT: u32 = 1;
 const COMPRESSION_LEVEL: i32 = 1;
 

@@ -137,6 +137,12 @@ impl SegmentId {
 }
 
 impl Base {
+    /// The name of its description, with which those of its parts begin.
+    #[must_use]
+    pub fn name(&self) -> String {
+        self.id.to_string()
+    }
+
     pub(crate) fn part_ids(&self) -> impl Iterator<Item = PartId> + Send + use<> {
         let base = self.id;
         (0..self.parts).map(move |number| PartId { base, number })

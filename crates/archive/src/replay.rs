@@ -90,7 +90,8 @@ fn select_range<'a>(
     target: Target,
 ) -> Result<&'a Range, Error> {
     let before = ranges.iter().rfind(|range| target.is_at_or_after(range.first));
-    let next = ranges.iter().map(|range| range.first).find(|first| !target.is_at_or_after(*first));
+    let after = ranges.iter().find(|range| !target.is_at_or_after(range.first));
+    let next = after.map(|range| range.first);
     let is_at_end = |range: &Range| catalog.ends_with(range);
     // A later base that is unusable explains why no range has the target.
     let lost_bases = catalog.bases.iter().filter(|base| {
@@ -105,7 +106,7 @@ fn select_range<'a>(
     {
         return Ok(range);
     }
-    let archived = || catalog.archived_between(archive, (before.map(|range| range.last), next));
+    let archived = || catalog.archived_between(archive, (before, after));
     let is_before_target =
         |(time_ms, _): &(u64, _)| matches!(target, Target::Time(it) if *time_ms <= it);
     if let Some((_, needed)) = archived().rfind(is_before_target).or_else(|| archived().next()) {

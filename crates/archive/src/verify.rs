@@ -9,7 +9,7 @@ use crate::archive::{Archive, SEGMENTS_AHEAD};
 use crate::catalog::{Catalog, Range};
 use crate::envelope::Envelope;
 use crate::error::{Error, FileError};
-use crate::layout::{Base, FileName, Segment, SegmentId};
+use crate::layout::{Base, BaseId, FileName, Segment, SegmentId};
 use crate::prefetch::prefetch;
 use crate::reporter::Step;
 
@@ -24,7 +24,8 @@ pub struct Findings {
     pub ranges: Vec<Range>,
     /// What is wrong with the other files.
     pub problems: Vec<FileError>,
-    /// The segments in an archive tier, and one such file of each base. They count as intact.
+    /// The segments in an archive tier, and one such file of each base. They count as intact, unless
+    /// the latest state needs them.
     pub archived: Vec<FileError>,
 }
 
@@ -58,8 +59,18 @@ fn verify_once(archive: &Arc<Archive>, mut catalog: Catalog) -> Result<Findings,
     }
     let ranges = catalog.intact_ranges(archive, |id| intact.contains(&id))?;
     problems.extend(catalog.archived_between(archive, (None, None)).map(|(_, problem)| problem));
-    let (archived, problems) = problems.into_iter().partition(FileError::is_archived);
+    let is_harmless = |problem: &FileError| match (problem, catalog.head.1.kept.last()) {
+        (FileError::Archived(location), Some(newest)) => !is_needed_with(*newest, location),
+        (problem, _) => problem.is_archived(),
+    };
+    let (archived, problems) = problems.into_iter().partition(is_harmless);
     Ok(Findings { catalog, ranges, problems, archived })
+}
+
+/// Whether the restore of the latest state from this base reads the file.
+fn is_needed_with(base: BaseId, location: &str) -> bool {
+    let name = location.rsplit('/').next().unwrap_or_default();
+    name.starts_with(&base.to_string()) || name.parse().is_ok_and(|id| base.segment <= id)
 }
 
 /// Records a problem of a file. A failure of the storage ends the verification.

@@ -48,6 +48,7 @@ fn files_in_an_archive_tier_fail_only_the_restore_that_needs_them() {
         let mut keys = bucket.keys();
         keys.remove(keys.iter().rposition(|key| key.starts_with("log/")).unwrap());
         bucket.set_archived(&keys);
+        archive.command(&cluster, "verify", "").expect_text(6, "the latest state needs it");
         let backup = archive.run(&cluster, "--interval 50ms --keep 1s");
         backup.wait_for_text("wrote a base");
         eventually("the archived files to expire", LIMIT, || {
@@ -58,14 +59,19 @@ fn files_in_an_archive_tier_fail_only_the_restore_that_needs_them() {
 }
 
 #[test]
-fn an_archived_base_does_not_hide_that_the_archive_is_encrypted() {
+fn an_unreadable_base_does_not_hide_that_the_archive_is_encrypted() {
     let (cluster, bucket) = (started(1), Bucket::in_memory());
-    let archive = archive_in(&bucket);
-    let backup = archive.run(&cluster, &format!("--recipient {PUBLIC_KEY}"));
-    backup.wait_for_text("wrote a base");
-    stop(backup);
+    let (offline, damaged) = (archive_in(&bucket), Archive::directory("archive"));
+    for archive in [&offline, &damaged] {
+        let backup = archive.run(&cluster, &format!("--recipient {PUBLIC_KEY}"));
+        backup.wait_for_text("wrote a base");
+        stop(backup);
+    }
     bucket.set_archived(&bucket.keys()[..1]);
-    archive.command(&cluster, "run", "").expect_text(2, "--recipient is missing");
+    cluster.sh("truncate -s 9 archive/bases/*").expect_code(0);
+    for archive in [offline, damaged] {
+        archive.command(&cluster, "run", "--new-base").expect_text(2, "--recipient is missing");
+    }
 }
 
 #[test]

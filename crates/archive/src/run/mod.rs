@@ -113,20 +113,27 @@ fn check_encryption(
     catalog: &Catalog,
     options: &Options,
 ) -> Result<(), SettingsError> {
-    let newest = catalog.bases.last();
-    let detail = match newest.and_then(|base| base.recipients.first()) {
-        _ if archive.keys.encrypts() || options.no_encryption => return Ok(()),
-        Some(key) => format!("its key is {}", key.escape_debug()),
-        None if catalog.archived.keys().next_back() > newest.map(|base| &base.id)
-            && catalog.head.1.settings.encrypts != Some(false) =>
-        {
-            "its newest base is in an archive tier, so its key is unknown".to_owned()
-        }
-        None => return Ok(()),
+    if archive.keys.encrypts() || options.no_encryption {
+        return Ok(());
+    }
+    let ((_, head), newest) = (&catalog.head, catalog.bases.last());
+    let key = newest.and_then(|base| base.recipients.first());
+    // If neither the writer nor a description tells, a part does. An unreadable one counts.
+    let has_encrypted_part = || {
+        let part = catalog.parts.keys().next_back();
+        let part = part.filter(|part| Some(part.base) > newest.map(|base| base.id));
+        part.is_some_and(|id| {
+            archive.read::<()>(*id, None).map_or_else(|it| !it.is_damage(), |it| it.is_encrypted())
+        })
     };
-    Err(SettingsError::new("the archive is encrypted, but --recipient is missing")
-        .detail(detail)
-        .hint("add --recipient KEY, or --no-encryption to continue without encryption"))
+    if key.is_none() && !head.settings.encrypts.unwrap_or_else(has_encrypted_part) {
+        return Ok(());
+    }
+    let error = SettingsError::new("the archive is encrypted, but --recipient is missing")
+        .hint("add --recipient KEY, or --no-encryption to continue without encryption");
+    Err(key
+        .iter()
+        .fold(error, |error, key| error.detail(format!("its key is {}", key.escape_debug()))))
 }
 
 impl Backup {

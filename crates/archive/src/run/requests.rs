@@ -39,6 +39,9 @@ const CHECK_INTERVAL: Duration = TICK.saturating_mul(5);
 /// A process that waits for a base checks this often that the backup still runs.
 const PING_INTERVAL: Duration = Duration::from_secs(30);
 
+/// The numbers of pings start again if a cleanup empties the directory, which only a list shows.
+const LIST_INTERVAL: Duration = Duration::from_mins(1);
+
 /// A request and its response are deleted once they are this much older than the last ping.
 const REQUEST_AGE_MS_MAX: u64 = 3_600_000;
 
@@ -90,15 +93,16 @@ impl Responder {
 struct Mailbox {
     archive: Arc<Archive>,
     request_base: Sender<u64>,
-    /// `None` until the requests from before the start have been listed.
-    next_ping: Option<u64>,
+    /// The number of the next ping, and the time of the list from which it follows.
+    next_ping: Option<(u64, Instant)>,
     /// The requests for a base that were passed on.
     bases: BTreeSet<u64>,
 }
 
 impl Mailbox {
     fn respond(&mut self) -> Result<(), FileError> {
-        if let Some(number) = self.next_ping
+        if let Some((number, listed_at)) = self.next_ping
+            && listed_at.elapsed() < LIST_INTERVAL
             && !is_present(&self.archive, Ping.numbered(number))?
         {
             return Ok(());
@@ -112,10 +116,12 @@ impl Mailbox {
                 let _ = self.request_base.send(request.number);
             }
         }
-        self.next_ping = Some(next_ping(&requests));
-        let (archive, obsolete) = (Arc::clone(&self.archive), obsolete(&requests));
-        // The files are empty, so it does not matter if they stay.
-        thread::spawn(move || archive.remove_all(&obsolete));
+        let next = next_ping(&requests);
+        if self.next_ping.replace((next, Instant::now())).is_none_or(|(last, _)| last != next) {
+            let (archive, obsolete) = (Arc::clone(&self.archive), obsolete(&requests));
+            // The files are empty, so it does not matter if they stay.
+            thread::spawn(move || archive.remove_all(&obsolete));
+        }
         Ok(())
     }
 }

@@ -259,7 +259,7 @@ impl Writer {
             let results = expired.map(|paths| archive.remove_all(&paths));
             if let Some(error) = results.into_iter().find_map(Result::err) {
                 archive.reporter.warn(&format!(
-                    "expired files stay until an attempt after a later base can delete them: {error}"
+                    "expired files stay, and the next attempt follows the next base: {error}"
                 ));
             }
         }));

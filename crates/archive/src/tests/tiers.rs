@@ -8,7 +8,7 @@ use super::*;
 use crate::changes::{ChangeQuery, Shortfall, read_changes};
 use crate::error::FileError;
 
-/// Bases at the revisions 3 and 8, a gap after 12, and a base at 15 whose range ends at 19.
+/// Bases at the revisions 3 and 8, a gap after 12, and a base at 16 whose range ends at 20.
 fn two_chains() -> (BTreeMap<String, Vec<u8>>, Cluster) {
     let (files, mut cluster, mut process) = example();
     let round = [Step::UploadBase, Step::Append, Step::CommitBase, Step::Append, Step::Append];
@@ -16,7 +16,7 @@ fn two_chains() -> (BTreeMap<String, Vec<u8>>, Cluster) {
         cluster.write();
         process.step(step, &cluster).unwrap();
     }
-    assert_eq!(restorable(&files), Vec::from_iter((3..=12).chain(15..=19)));
+    assert_eq!(restorable(&files), Vec::from_iter((3..=12).chain(16..=20)));
     (files.lock().unwrap().clone(), cluster)
 }
 
@@ -37,7 +37,7 @@ fn one_archived_file_fails_only_the_restores_that_need_it() {
         let findings = verify(&archive).unwrap();
         assert_eq!(findings.problems, [], "{path}");
         assert_eq!(findings.archived, [FileError::Archived(path.clone())]);
-        assert_eq!(restore(&archive, Target::Latest).unwrap().1.index, 19);
+        assert_eq!(restore(&archive, Target::Latest).unwrap().1.index, 20);
         let mut failed = Vec::new();
         for index in 3..=12 {
             match restore(&archive, Target::Revision(Revision(index))) {
@@ -63,7 +63,7 @@ fn a_list_of_changes_reports_archived_files_only_if_its_period_needs_them() {
     for directory in ["", "parts/", "log/"] {
         let is_archived = |path: &str| is_of_first_chain(path) && path.starts_with(directory);
         let archive = reader(&with_archived(&files, is_archived));
-        for (since_ms, is_complete) in [(160, true), (50, false)] {
+        for (since_ms, is_complete) in [(170, true), (50, false)] {
             let (keys, first_revision) = (&Keys::Prefix(bytes::Bytes::new()), Revision(0));
             let query = ChangeQuery {
                 keys,
@@ -82,7 +82,7 @@ fn a_list_of_changes_reports_archived_files_only_if_its_period_needs_them() {
                 Some(Shortfall::File(error)) => assert!(error.is_archived() && !is_complete),
                 Some(_) => panic!("{directory}: the archived files count as a gap"),
             }
-            assert_eq!(last, 19);
+            assert_eq!(last, 20);
         }
     }
 }
@@ -93,10 +93,10 @@ fn archived_bases_expire_after_a_restart_but_not_early() {
     let files = with_archived(&files, is_of_first_chain);
     let bases = || files.lock().unwrap().keys().filter(|it| it.starts_with("bases/")).count();
     // The second base is from the time 80, but its description is only known to be from 100.
-    for (keep_ms, expected) in [(120, 3), (100, 3), (90, 2), (30, 1)] {
+    for (keep_ms, expected) in [(130, 3), (110, 3), (100, 2), (30, 1)] {
         Process::start(&files).step(Step::Expire(keep_ms), &cluster).unwrap();
         assert_eq!(bases(), expected, "{keep_ms} ms are kept");
     }
     assert!(!files.lock().unwrap().values().any(|file| file == ARCHIVED));
-    cluster.expect_restored(&reader(&files), 19);
+    cluster.expect_restored(&reader(&files), 20);
 }

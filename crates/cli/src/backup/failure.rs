@@ -137,9 +137,8 @@ pub(crate) fn check_coverage(archive: &Archive, coverage: Coverage) -> Result<()
     };
     Err(match shortfall {
         None => return Ok(()),
-        Some(Shortfall::File(error)) if error.is_archived() => {
-            explained(error.into()).hint("to exclude older files, use --since")
-        }
+        Some(Shortfall::File(error)) if error.is_archived() => Failure::from(error)
+            .hint("the list may lack changes; to exclude older files, use --since"),
         Some(Shortfall::File(error)) => {
             explained(error.into()).hint(verify_hint(&archive.location("")))
         }

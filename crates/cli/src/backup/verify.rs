@@ -26,7 +26,7 @@ pub(super) fn run(console: &Console, args: &VerifyArchiveArgs) -> Result<(), Fai
     }
     warn_of_archived(console, &archived, "files in that tier are not verified");
     let Some((first, others)) = problems.split_first() else {
-        if ranges.is_empty() && archived.is_empty() {
+        if ranges.is_empty() {
             return Err(Failure::new(Exit::Refused, "the archive has no complete base yet"));
         }
         console.note(if archived.is_empty() {
@@ -36,6 +36,11 @@ pub(super) fn run(console: &Console, args: &VerifyArchiveArgs) -> Result<(), Fai
         });
         return Ok(());
     };
+    if problems.iter().all(FileError::is_archived) {
+        return Err(Failure::from(first.clone())
+            .detail("the latest state needs it")
+            .hint("to keep that state readable, let only older files move to the archive tier"));
+    }
     let more = others.len().checked_sub(SHOWN_MAX).filter(|count| *count > 0);
     let lines = others.iter().take(SHOWN_MAX).map(ToString::to_string);
     let lines = lines.chain(more.map(|count| format!("and {count} further problems")));
@@ -51,7 +56,8 @@ pub(super) fn run(console: &Console, args: &VerifyArchiveArgs) -> Result<(), Fai
     };
     let latest = catalog.latest().index;
     Err(match first.is_damage() && ranges.last().is_none_or(|it| it.last.index < latest) {
-        true => failure.hint("to protect later changes, run `kvctl backup run` with --new-base"),
+        true => failure
+            .hint("to protect later changes, add --new-base to your `kvctl backup run` command"),
         false => failure,
     })
 }

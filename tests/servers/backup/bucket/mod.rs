@@ -182,8 +182,10 @@ fn serve(
     let line = request.head.lines().next().unwrap_or_default().to_owned();
     let response = match (turn, upstream) {
         _ if fault == Fault::Gateway && state.intercepted.insert(line) => {
-            let (status, kind, text) = match state.intercepted.len() % 3 {
+            let (status, kind, text) = match state.intercepted.len() % 4 {
                 0 => (200, "text/html", "<html>Later</html>"),
+                1 if request.head.starts_with("GET") => (200, "text/plain", "maintenance"),
+                2 => (404, "application/json", r#"{"code":"NotFound"}"#),
                 _ => (404, "text/plain", "404 page not found"),
             };
             let body = if request.head.starts_with("HEAD") { "" } else { text };

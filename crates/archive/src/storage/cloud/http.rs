@@ -1,7 +1,8 @@
 //! Sends the requests of `object_store`, with time limits, and checks their responses.
 
 use std::error::Error;
-use std::time::Duration;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
 use std::{fmt, io};
 
 use async_trait::async_trait;
@@ -19,15 +20,12 @@ use super::client::Client;
 use super::listing::{is_list_request, is_page};
 use super::proxy::is_same_server;
 use super::response::{ErrorResponse, Sent, is_web_page};
+use super::upload_rate::UploadRate;
 use crate::envelope::FILE_BYTES_MAX;
 use crate::settings::SettingsError;
 
 /// A server may be silent for this long, before its response and within it.
 const SILENCE_MAX: Duration = Duration::from_secs(15);
-
-/// The buffers of the kernel and of proxies hide the progress of an upload, so a request also gets
-/// the time that its body takes at this rate. TCP detects a dead connection earlier.
-const UPLOAD_BYTES_PER_SECOND_MIN: usize = 20_000;
 
 /// A response that never ends fails after this time.
 const REQUEST_TIMEOUT: Duration = Duration::from_mins(30);
@@ -39,6 +37,7 @@ type AnyError = Box<dyn Error + Send + Sync>;
 pub(super) struct Http {
     client: Client,
     endpoint: Uri,
+    upload_rate: Arc<UploadRate>,
     /// The region for which requests to S3 are signed.
     region: Option<String>,
 }
@@ -66,17 +65,21 @@ impl Http {
         Ok(Http {
             client: Client::new(endpoint, ca_variable)?,
             endpoint: endpoint.clone(),
+            upload_rate: Arc::new(UploadRate::new()),
             region: region.map(str::to_owned),
         })
     }
 
     /// Stops reading the response when it is larger than any valid file.
     async fn exchange(&self, request: HttpRequest) -> Result<(Parts, Bytes), AnyError> {
-        let upload_seconds = request.body().content_length() / UPLOAD_BYTES_PER_SECOND_MIN;
-        let patience = SILENCE_MAX + Duration::from_secs(upload_seconds as u64);
+        let (start, bytes) = (Instant::now(), request.body().content_length() as u64);
         let sending = self.client.inner.execute(request.map(Body::wrap).try_into()?);
-        let (head, mut body) =
-            hyper::Response::from(within(patience, sending).await??).into_parts();
+        let sent = within(SILENCE_MAX + self.upload_rate.time_for(bytes), sending).await;
+        // A refusal may come before the body has been sent.
+        if sent.as_ref().map_or(true, |it| it.as_ref().is_ok_and(|it| it.status().is_success())) {
+            self.upload_rate.record(bytes, start.elapsed());
+        }
+        let (head, mut body) = hyper::Response::from(sent??).into_parts();
         let mut content = Vec::new();
         while content.len() as u64 <= FILE_BYTES_MAX
             && let Some(frame) = within(SILENCE_MAX, body.frame()).await?

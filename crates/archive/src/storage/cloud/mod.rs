@@ -14,6 +14,7 @@ mod http;
 mod listing;
 mod proxy;
 mod response;
+mod upload_rate;
 
 use std::error::Error;
 use std::sync::atomic::AtomicBool;
@@ -29,6 +30,7 @@ use self::client::ConnectionError;
 use self::response::ErrorResponse;
 use super::{Created, Listed, Page, Storage, StorageError, StorageErrorKind};
 use crate::destination::{BucketUrl, Service, StorageOptions};
+use crate::envelope::{FILE_BYTES_MAX, MAGIC};
 use crate::settings::SettingsError;
 use kvstore::escape::visible;
 
@@ -141,9 +143,10 @@ impl Bucket {
         Ok(Page { files: files.collect(), next: page.page_token.filter(|it| !it.is_empty()) })
     }
 
-    /// Whether a list has the object.
-    fn is_listed(&self, path: &str) -> Result<bool, StorageError> {
-        Ok(self.list_prefix(path, None)?.files.iter().any(|(rest, _)| rest.is_empty()))
+    /// The size of the object according to a list, if it exists.
+    fn listed_bytes(&self, path: &str) -> Result<Option<u64>, StorageError> {
+        let mut files = self.list_prefix(path, None)?.files.into_iter();
+        Ok(files.find(|(rest, _)| rest.is_empty()).map(|(_, listed)| listed.bytes))
     }
 
     /// Returns `None` if the object of a request does not exist.
@@ -155,7 +158,7 @@ impl Bucket {
         match self.runtime.block_on(request) {
             Ok(found) => Ok(Some(found)),
             Err(object_store::Error::NotFound { .. }) => Ok(None),
-            Err(error) if is_ambiguous(&error) && !self.is_listed(path)? => Ok(None),
+            Err(error) if is_ambiguous(&error) && self.listed_bytes(path)?.is_none() => Ok(None),
             Err(error) => Err(error.into()),
         }
     }
@@ -186,7 +189,7 @@ impl Storage for Bucket {
         match self.runtime.block_on(self.store.head(&self.key(path)?)) {
             Ok(_) => Ok(true),
             Err(object_store::Error::NotFound { .. }) => Ok(false),
-            Err(error) if is_ambiguous(&error) => self.is_listed(path),
+            Err(error) if is_ambiguous(&error) => Ok(self.listed_bytes(path)?.is_some()),
             Err(error) => Err(error.into()),
         }
     }
@@ -197,7 +200,21 @@ impl Storage for Bucket {
             let chunks = self.store.get(&key).await?.into_stream();
             chunks.map_ok(Vec::from).try_concat().await
         };
-        self.unless_missing(path, read)
+        let content = self.unless_missing(path, read)?;
+        let Some(unusual) = content.as_ref().filter(|it| !it.starts_with(MAGIC)) else {
+            return Ok(content);
+        };
+        // A gateway may have sent a text of its own, which must not count as damage.
+        match self.listed_bytes(path)? {
+            Some(bytes) if bytes != unusual.len() as u64 && bytes <= FILE_BYTES_MAX => {
+                Err(StorageError {
+                    text: "the response is not the object; check the endpoint and its gateway"
+                        .into(),
+                    kind: StorageErrorKind::Transient,
+                })
+            }
+            listed => Ok(listed.and(content)),
+        }
     }
 
     fn create(&self, path: &str, content: &[u8]) -> Result<Created, StorageError> {

@@ -71,7 +71,7 @@ impl ErrorResponse {
         let header = |name| head.headers.get(name).and_then(|it| it.to_str().ok());
         let region = header("x-amz-bucket-region").filter(|it| Some(*it) != sent.region.as_deref());
         let date = header("date").and_then(|it| httpdate::parse_http_date(it).ok());
-        let now = SystemTime::now();
+        let now = SystemTime::UNIX_EPOCH + kvstore::clock::unix_time();
         ErrorResponse {
             status: head.status,
             method: sent.method,
@@ -89,7 +89,7 @@ impl ErrorResponse {
     /// neither: it reports a concurrent request, which may still fail.
     pub(super) fn is_about_the_object(&self) -> bool {
         match self.status.as_u16() {
-            404 => matches!(self.code.as_str(), "NoSuchKey" | "NotFound" | "BlobNotFound"),
+            404 => matches!(self.code.as_str(), "NoSuchKey" | "BlobNotFound"),
             409 => self.code == "BlobAlreadyExists",
             status => matches!(status, 304 | 412),
         }
@@ -100,7 +100,7 @@ impl ErrorResponse {
     pub(super) fn is_unexplained_404(&self) -> bool {
         self.status == StatusCode::NOT_FOUND
             && !self.code.starts_with("NoSuch")
-            && !self.code.ends_with("NotFound")
+            && !matches!(self.code.as_str(), "BlobNotFound" | "ContainerNotFound")
     }
 
     pub(super) fn kind(&self) -> StorageErrorKind {
@@ -167,6 +167,10 @@ impl ErrorResponse {
             _ if self.is_unexplained_404() => {
                 "this is not a response of an object store; check the endpoint and its gateway"
             }
+            301..=308 if self.right_region.is_none() => {
+                "redirects are not followed; use the final URL as the endpoint"
+            }
+            403 if self.method == Method::DELETE => return None,
             401 | 403 if self.right_region.is_none() => {
                 "check the credentials and their permissions"
             }
@@ -220,7 +224,7 @@ mod tests {
             (501, "<Error><Code>NotImplemented</Code></Error>", "support conditional writes"),
             (403, "<Error><Code>RequestTimeTooSkewed</Code></Error>", "synchronize the clock"),
             (404, "404 page not found", "check the endpoint and its gateway"),
-            (404, r#"{"code":"route_missing"}"#, "check the endpoint and its gateway"),
+            (404, r#"{"code":"NotFound"}"#, "check the endpoint and its gateway"),
             (503, "<html>Busy", "h: HTTP status 503"),
         ] {
             let text = parse(status, body.as_bytes()).to_string();
