@@ -25,7 +25,7 @@ use crate::rpc::{Pacer, Reservation, ResponseAborted, Worker};
 pub(crate) const SLOW_CLIENT_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The most bytes that are read and dropped so that a client can read its error.
-const DISCARDED_BYTES_MAX: usize = 64 << 20;
+pub(crate) const DISCARDED_BYTES_MAX: usize = 64 << 20;
 
 /// The body of a response that is not gRPC.
 pub(crate) enum ResponseBody {

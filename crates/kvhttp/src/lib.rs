@@ -21,6 +21,7 @@
 //! | `router.rs`, `browser.rs` | from an HTTP request to one of the modules below |
 //! | `grpc.rs`, `gateway/` | messages as gRPC frames, and as JSON |
 //! | `rest/`, `json.rs` | the REST API, and the JSON objects that it shares with `kvctl` |
+//! | `search.rs` | the search by a part of a key's name, also for `kvctl show` |
 //! | `probes.rs`, `metrics/` | `/livez`, `/readyz` and `/metrics` |
 //! | `trace/` | the spans of gRPC calls, and their export |
 //! | `ui.rs` | the web UI's files, embedded from `ui/` |
@@ -45,6 +46,7 @@ mod probes;
 mod rest;
 mod router;
 mod rpc;
+mod search;
 mod sender;
 mod trace;
 mod transport;
@@ -65,6 +67,7 @@ pub use self::rest::RestRoute;
 use self::router::Router;
 pub use self::rpc::CallDescription;
 use self::rpc::{Shared, Worker};
+pub use self::search::KeySearch;
 pub use self::ui::ui_file;
 pub use self::version::VERSION as ETCD_VERSION;
 

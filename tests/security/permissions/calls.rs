@@ -123,11 +123,13 @@ impl Client {
         (status, std::iter::from_fn(|| next_text(fixture, &mut body)).collect())
     }
 
-    /// Sends a request without a body, and returns the status with the body of the response.
+    /// Sends a request, and returns the status with the body of the response. The text after a
+    /// space in `path` is the body of the request.
     pub(crate) fn request(&self, fixture: &Fixture, method: &str, path: &str) -> (u16, RecvStream) {
+        let (path, body) = path.split_once(' ').unwrap_or((path, ""));
         let (response, mut requests) = self.send(fixture, Request::builder().method(method), path);
         // The server may have responded and reset the stream already.
-        let _ = requests.send_data(Bytes::new(), true);
+        let _ = requests.send_data(body.to_owned().into(), true);
         let (head, body) = fixture.wait(response).unwrap().into_parts();
         (head.status.as_u16(), body)
     }

@@ -13,7 +13,8 @@ use crate::permissions::rules::Span::{Narrow, Wide};
 use crate::permissions::rules::{Outcome, Rule, USERS, Who};
 
 /// A method, a URL, a header or nothing, and the rule. `{rev}` stands for the current revision, and
-/// `{cursor}` for the cursor that `root` gets from the same path with `prefix=k/`.
+/// `{cursor}` for the cursor that `root` gets from the same path with `prefix=k/`. The text after a
+/// space in the URL is the body.
 type Case = (&'static str, &'static str, Option<(&'static str, &'static str)>, Rule);
 
 fn cases() -> Vec<Case> {
@@ -43,6 +44,9 @@ fn cases() -> Vec<Case> {
         ("GET", "/v1/kv?prefix=k/&keys_only&stale&rev={rev}", None, Read(Wide).into()),
         ("GET", "/v1/kv?delimiter=/", None, Root.into()),
         ("GET", "/v1/kv?prefix=k/&delimiter=a", None, Read(Wide).into()),
+        ("GET", "/v1/kv?search=k/a", None, Root.into()),
+        ("GET", "/v1/kv?prefix=k/&search=a", None, Read(Wide).into()),
+        ("GET", "/v1/kv?prefix=k/&search=a&end=k/b", None, Read(Narrow).into()),
         ("GET", "/v1/kv?key=k/a", None, Read(Narrow).into()),
         ("GET", "/v1/kv?start=k/a&end=k/b", None, Read(Narrow).into()),
         ("GET", "/v1/kv?prefix=k/&end=k/b", None, Read(Narrow).into()),
@@ -67,6 +71,10 @@ fn cases() -> Vec<Case> {
         ("GET", "/v1/cluster?local", None, User.into()),
         ("GET", "/v1/user", None, User.into()),
         ("GET", "/v1/events", None, Root.into()),
+        ("POST", "/v1/request GET /v1/kv/k/a\n", None, Read(Narrow).after(keys)),
+        ("POST", "/v1/request PUT /v1/kv/k/a\n", None, Write(Narrow).into()),
+        ("POST", "/v1/request GET /v1/kv?prefix=k/\n", None, Read(Wide).into()),
+        ("POST", "/v1/request GET /v1/events\n", None, Root.into()),
     ]
 }
 
@@ -74,6 +82,7 @@ pub(crate) fn every_route_and_parameter_has_a_case(_: &mut Fixture) {
     // A login and a logout need no permission. `tests/servers/operations/rest/tokens.rs` has them.
     for route in kvhttp::rest_routes().iter().filter(|route| route.path != "/v1/token") {
         let queries = cases().into_iter().filter_map(|(method, url, ..)| {
+            let url = url.split(' ').next()?;
             let (path, query) = url.split_once('?').unwrap_or((url, ""));
             let has_key = route.path.ends_with('/') && path.starts_with(route.path);
             (method == route.method && (has_key || path == route.path)).then_some(query)

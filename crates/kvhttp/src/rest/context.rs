@@ -12,6 +12,7 @@ use kvstore::service::{Admin, Caller, Inspection, Operation, Report, ResponseBod
 use kvstore::store::{FeatureLevel, Keys, View};
 use kvstore::wire::request::Consistency;
 
+use super::envelope::Envelope;
 use super::error::Error;
 use super::headers::{self, Credentials};
 use super::url::Query;
@@ -25,6 +26,8 @@ pub(super) struct Context {
     pub(super) call: Call,
     pub(super) query: Query,
     pub(super) headers: HeaderMap,
+    /// Present if the URL was in the body.
+    pub(super) envelope: Option<Envelope>,
     /// The latest read, which is recorded with the size of the response.
     pub(super) read: Cell<Option<InFlight>>,
     _reservation: Reservation,
@@ -37,9 +40,11 @@ impl Context {
         worker: &Rc<Worker>,
         mut head: Parts,
         query: Query,
+        envelope: Option<Envelope>,
     ) -> Result<Context, Error> {
         let header_bytes = head.headers.iter().map(|(name, it)| name.as_str().len() + it.len());
         let url_bytes = head.uri.path_and_query().map_or(0, |url| url.as_str().len());
+        let url_bytes = url_bytes + envelope.as_ref().map_or(0, Envelope::line_bytes);
         let bytes = REQUEST_BYTES + header_bytes.sum::<usize>() + 2 * url_bytes;
         let _reservation =
             worker.shared.requests.reserve(bytes).map_err(|_| Error::out_of_memory())?;
@@ -60,6 +65,7 @@ impl Context {
             call,
             query,
             headers: head.headers,
+            envelope,
             read: Cell::new(None),
             _reservation,
         })

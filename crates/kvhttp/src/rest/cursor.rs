@@ -14,7 +14,9 @@ use serde::{Deserialize, Serialize};
 
 use super::delimiter::Delimiter;
 use super::error::{Error, quoted};
+use super::filter::is_valid_search;
 use super::url::decimal;
+use crate::KeySearch;
 
 /// The next page of a list or of a history.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -38,6 +40,8 @@ pub(super) enum Position {
     Change { from: HistoryPosition, skip: usize },
     /// In a list with a delimiter, at this key.
     AtKey { key: Bytes, delimiter: Delimiter },
+    /// In a list with a search, at this key.
+    InSearch { key: Bytes, search: KeySearch, delimiter: Option<Delimiter> },
 }
 
 /// A cursor must fit in a URL, so it holds only as much of a long key as it needs.
@@ -53,10 +57,10 @@ impl Position {
         })
     }
 
-    /// The same for a list with a delimiter, where `last` may stand for all keys with a prefix.
-    pub(super) fn at(last: &[u8], next: &[u8], delimiter: Delimiter) -> Position {
+    /// The inclusive start of the page after `last`, which may stand for all keys with a prefix.
+    pub(super) fn start_between(last: &[u8], next: &[u8]) -> Bytes {
         let start = next.get(..=common_length(last, next)).filter(|_| is_long(next));
-        Position::AtKey { key: Bytes::copy_from_slice(start.unwrap_or(next)), delimiter }
+        Bytes::copy_from_slice(start.unwrap_or(next))
     }
 }
 
@@ -82,8 +86,14 @@ impl Cursor {
     }
 
     fn is_valid(&self) -> bool {
-        self.keys.validate(&CommandLimits::default()).is_ok()
-            && !matches!(&self.position, Position::AtKey { delimiter, .. } if !delimiter.is_valid())
+        let has_valid_filter = match &self.position {
+            Position::AfterKey(_) | Position::Change { .. } => true,
+            Position::AtKey { delimiter, .. } => delimiter.is_valid(),
+            Position::InSearch { search, delimiter, .. } => {
+                is_valid_search(search) && delimiter.as_ref().is_none_or(Delimiter::is_valid)
+            }
+        };
+        has_valid_filter && self.keys.validate(&CommandLimits::default()).is_ok()
     }
 
     pub(super) fn invalid() -> Error {

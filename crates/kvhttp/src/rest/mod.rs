@@ -7,7 +7,9 @@
 //! | file | contents |
 //! |---|---|
 //! | `routes.rs` | the methods, paths and parameters |
-//! | `url.rs`, `headers.rs`, `preconditions.rs`, `cursor.rs`, `delimiter.rs` | the parsers |
+//! | `url.rs`, `headers.rs`, `preconditions.rs`, `cursor.rs` | the parsers |
+//! | `filter.rs`, `delimiter.rs` | the search and the delimiter of a list |
+//! | `envelope.rs` | a request whose URL is in its body |
 //! | `context.rs` | a parsed request, and its caller |
 //! | `get.rs`, `write.rs`, `pages.rs`, `usage.rs` | the handlers for keys |
 //! | `status.rs`, `cluster.rs`, `commands.rs`, `user.rs` | reports on the cluster and the caller |
@@ -22,8 +24,10 @@ mod commands;
 mod context;
 mod cursor;
 mod delimiter;
+mod envelope;
 mod error;
 mod events;
+mod filter;
 mod get;
 mod headers;
 mod pages;
@@ -43,13 +47,16 @@ mod write;
 use std::rc::Rc;
 
 use bytes::Bytes;
-use http::header::{ALLOW, CACHE_CONTROL, WWW_AUTHENTICATE, X_CONTENT_TYPE_OPTIONS};
+use http::header::{
+    ALLOW, CACHE_CONTROL, CONTENT_LENGTH, WWW_AUTHENTICATE, X_CONTENT_TYPE_OPTIONS,
+};
 use http::request::Parts;
 use http::{HeaderValue, Method, Response, StatusCode};
 use kvstore::service::Caller;
 use tokio::task::spawn_local;
 
 use self::context::{Context, REQUEST_BYTES};
+use self::envelope::Envelope;
 use self::error::Error;
 pub(crate) use self::properties::check_parsers;
 use self::routes::Endpoint;
@@ -62,9 +69,19 @@ pub(crate) fn serves(path: &str) -> bool {
     path == "/v1" || path.starts_with("/v1/")
 }
 
+/// The body of the response to a request whose URL and headers exceed `bytes_max`.
+pub(crate) fn head_too_large(bytes_max: u32) -> String {
+    let message = format!(
+        "the URL and headers are too long (limit {bytes_max} bytes); for a long key, use POST \
+         /v1/request with a first line such as `GET /v1/kv/KEY` in the body"
+    );
+    format!("{}\n", Error::new(StatusCode::URI_TOO_LONG, "refused", message).to_json())
+}
+
 /// Identifies the caller of another request as the REST API would.
 pub(crate) async fn caller(worker: &Rc<Worker>, head: Parts) -> Option<Caller> {
-    let context = Context::new(worker, head, url::Query::parse("", &[]).ok()?).await.ok()?;
+    let query = url::Query::parse("", &[]).ok()?;
+    let context = Context::new(worker, head, query, None).await.ok()?;
     Some(context.call.caller())
 }
 
@@ -99,7 +116,7 @@ pub(crate) async fn serve(
 
 async fn route(
     worker: &Rc<Worker>,
-    head: Parts,
+    mut head: Parts,
     body: &mut RequestBody,
 ) -> Result<Response<ResponseBody>, Error> {
     if head.method == Method::OPTIONS {
@@ -107,9 +124,17 @@ async fn route(
         response.headers_mut().insert(ALLOW, routes::allowed(head.uri.path())?);
         return Ok(response);
     }
-    let (route, key) = routes::find(&head.method, head.uri.path())?;
-    let query = url::Query::parse(head.uri.query().unwrap_or_default(), route.parameters)?;
-    let mut context = Context::new(worker, head, query).await?;
+    let (mut route, mut key) = routes::find(&head.method, head.uri.path())?;
+    let mut query = url::Query::parse(head.uri.query().unwrap_or_default(), route.parameters)?;
+    let mut envelope = None;
+    if matches!(route.endpoint, Endpoint::Envelope) {
+        let (method, path, text) = envelope.insert(Envelope::read(worker, body).await?).target()?;
+        (route, key) = routes::find(&method, path)?;
+        query = url::Query::parse(text, route.parameters)?;
+        // The length includes the first line, so it is not that of a value.
+        head.headers.remove(CONTENT_LENGTH);
+    }
+    let mut context = Context::new(worker, head, query, envelope).await?;
     if matches!(route.endpoint, Endpoint::Watch | Endpoint::Events) {
         context.call = context.call.lasting().await;
     }
@@ -128,6 +153,7 @@ async fn route(
         Endpoint::LogOut => token::log_out(&context).await,
         Endpoint::Events => return events::events(context).await,
         Endpoint::Activity => activity::activity(&context).await,
+        Endpoint::Envelope => Err(Error::usage("/v1/request cannot be nested; name another path")),
     }?;
     if let (Some(mut read), ResponseBody::Whole(body)) = (context.read.take(), response.body()) {
         read.add_bytes(body.len());

@@ -15,11 +15,12 @@ use serde_json::{Map, Value};
 
 use super::context::Context;
 use super::cursor::{Cursor, Position};
-use super::delimiter::Delimiter;
 use super::error::Error;
+use super::filter::Filter;
 use super::get::view_at;
-use super::response::{self, JSON, Output, borrowed, reserve_versions};
-use super::url::Query;
+use super::response::{
+    self, ESCAPED_BYTES_MAX, FIELDS_BYTES_MAX, JSON, Output, borrowed, reserve_versions,
+};
 use crate::body::ResponseBody;
 use crate::etcd::DropOffThread;
 use crate::json;
@@ -30,12 +31,11 @@ const LIMIT_DEFAULT: u64 = 1000;
 /// A page ends with the item that reaches this size.
 const PAGE_BYTES: usize = 1 << 20;
 
-/// JSON needs at most this many bytes for one byte of text, and for the rest of an entry.
-const ESCAPED_BYTES_MAX: usize = 6;
-const FIELDS_BYTES_MAX: usize = 256;
-
 /// Looking at one key or version takes about as long as encoding this many bytes.
 const STEP_COST_BYTES: usize = 128;
+
+/// A page of a search ends after this much work, which is enough for about 100,000 short keys.
+const SEARCH_COST_BYTES_MAX: usize = 16_000_000;
 
 /// A budget with which a read of the history only checks its position.
 const NONE: PageBudget = PageBudget { steps: 0, bytes: 0 };
@@ -45,31 +45,40 @@ pub(super) async fn list(context: &Context) -> Result<Response<ResponseBody>, Er
     let content = if is_keys_only { Content::KeysOnly } else { Content::KeysAndValues };
     let (mut page, view, position) =
         Page::open(context, context.query.revision()?, FeatureLevel::BASE).await?;
-    let delimiter = delimiter_of(&context.query, position.as_ref())?;
+    let filter = Filter::of(&context.query, position.as_ref())?;
     let mut unread = Some(match position {
         None => page.keys.to_range(),
         Some(Position::AfterKey(key)) => page.keys.to_range().above(key),
-        Some(Position::AtKey { key, .. }) => page.keys.to_range().starting_at(key),
+        Some(Position::AtKey { key, .. } | Position::InSearch { key, .. }) => {
+            page.keys.to_range().starting_at(key)
+        }
         Some(Position::Change { .. }) => return Err(Cursor::invalid()),
     });
     let view = view.get().ok_or_else(Error::stopping)?;
     page.output.text("\"entries\":[");
-    let mut previous = None;
+    let (mut previous, mut search_cost) = (None, 0);
     while let Some(range) = unread.take() {
         for step in view.scan_records(&range, Order::Ascending) {
-            if let Some(key) = previous
-                && (step.record.is_some() && page.is_full() || page.is_overdue())
+            let search = filter.search.as_ref();
+            let record = step.record.filter(|_| search.is_none_or(|it| it.matches(step.key)));
+            let must_stop = search_cost >= SEARCH_COST_BYTES_MAX || page.is_overdue();
+            if let Some(last) = previous
+                && (must_stop || record.is_some() && page.is_full())
             {
                 page.write_pending(context).await?;
-                return page.finish(Some(match delimiter {
-                    Some(delimiter) => Position::at(key, step.key, delimiter),
-                    None => Position::after(key, step.key),
-                }));
+                // Both keys are in the range that the caller may read, so the cursor reveals none
+                // that a list would not.
+                return page.finish(Some(filter.position(last, step.key)));
             }
             previous = Some(step.key);
-            page.output.work(STEP_COST_BYTES * (1 + step.later_versions as usize)).await?;
-            let Some(record) = step.record else { continue };
-            if let Some(prefix) = delimiter.as_ref().and_then(|it| it.fold(step.key)) {
+            let mut cost = STEP_COST_BYTES * (1 + step.later_versions as usize);
+            if search.is_some() {
+                cost += step.key.len();
+                search_cost += cost;
+            }
+            page.output.work(cost).await?;
+            let Some(record) = record else { continue };
+            if let Some(prefix) = filter.delimiter.as_ref().and_then(|it| it.fold(step.key)) {
                 let mut item = Map::new();
                 json::json_bytes(&mut item, "prefix", prefix);
                 page.write_pending(context).await?;
@@ -88,25 +97,6 @@ pub(super) async fn list(context: &Context) -> Result<Response<ResponseBody>, Er
     page.finish(None)
 }
 
-/// The delimiter of a list: that of its cursor, or else that of its parameters.
-fn delimiter_of(query: &Query, position: Option<&Position>) -> Result<Option<Delimiter>, Error> {
-    let given = Delimiter::parse(query)?;
-    let continued = match position {
-        None => return Ok(given),
-        Some(Position::AtKey { delimiter, .. }) => Some(delimiter.clone()),
-        Some(_) => None,
-    };
-    let is_repeated =
-        given.as_ref().map(Delimiter::bytes) == continued.as_ref().map(Delimiter::bytes);
-    if query.get("delimiter").is_some() && !is_repeated {
-        return Err(Error::usage(
-            "the cursor is for another delimiter; repeat the parameters of the first page, or \
-             send only the cursor",
-        ));
-    }
-    Ok(continued)
-}
-
 pub(super) async fn history(context: &Context) -> Result<Response<ResponseBody>, Error> {
     let since = context.query.revision()?.map(HistoryPosition::start_of);
     let (mut page, view, position) = Page::open(context, None, FeatureLevel::HISTORY).await?;
@@ -114,7 +104,7 @@ pub(super) async fn history(context: &Context) -> Result<Response<ResponseBody>,
     let (from, mut skip) = match position {
         None => (since, 0),
         Some(Position::Change { from, skip }) => (Some(from), skip),
-        Some(Position::AfterKey(_) | Position::AtKey { .. }) => return Err(Cursor::invalid()),
+        Some(_) => return Err(Cursor::invalid()),
     };
     let view = view.get().ok_or_else(Error::stopping)?;
     let oldest = view.select_changes(&page.keys, from, NONE)?.selected().oldest;

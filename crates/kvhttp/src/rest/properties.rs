@@ -12,6 +12,7 @@ use kvstore::wire::auth::Secret;
 use percent_encoding::{NON_ALPHANUMERIC, percent_encode};
 
 use super::cursor::{Cursor, EventId, Position};
+use super::envelope::parse_line;
 use super::headers::{Credentials, prefers_json};
 use super::preconditions::{Preconditions, Verdict};
 use super::routes::{self, ROUTES};
@@ -29,6 +30,9 @@ pub(crate) fn check_parsers(data: &[u8]) {
         if let Position::AtKey { key, delimiter } = &cursor.position {
             assert!(delimiter.fold(key).is_none_or(|prefix| key.starts_with(prefix)));
         }
+        if let Position::InSearch { key, search, .. } = &cursor.position {
+            assert!(!search.matches(key) || !key.is_empty());
+        }
         let text = cursor.encode();
         assert_eq!(Cursor::decode(text.as_bytes()).ok(), Some(cursor));
         let mut truncated = (0..text.len().min(64)).filter_map(|end| text.as_bytes().get(..end));
@@ -39,6 +43,7 @@ pub(crate) fn check_parsers(data: &[u8]) {
 fn check_url(data: &[u8]) {
     let text = String::from_utf8_lossy(data);
     drop((routes::find(&Method::GET, &text), decode_key(&text), parse_ttl(&text)));
+    drop(parse_line(data));
     for query in ROUTES.iter().flat_map(|route| Query::parse(&text, route.parameters)) {
         drop((query.keys(), query.revision(), query.consistency(), query.fences()));
     }
@@ -96,6 +101,7 @@ mod tests {
     use proptest::test_runner::RngSeed;
 
     use super::*;
+    use crate::KeySearch;
     use crate::rest::delimiter::Delimiter;
 
     const PIECES: [&str; 32] = [
@@ -151,7 +157,7 @@ mod tests {
 
         #[test]
         fn a_corrupted_cursor_is_rejected_or_decodes(
-            at: Index, byte: u8, number: u64, kind in 0..3,
+            at: Index, byte: u8, number: u64, kind in 0..4,
         ) {
             let (revision, keys) = (Revision(number), Keys::Prefix("app/".into()));
             let position = match kind {
@@ -160,6 +166,10 @@ mod tests {
                     let query = Query::parse("delimiter=/", &["delimiter"]).unwrap();
                     let delimiter = Delimiter::parse(&query).unwrap().unwrap();
                     Position::AtKey { key: "app/port".into(), delimiter }
+                }
+                2 => {
+                    let search = KeySearch::new(b"app/", b"or").unwrap();
+                    Position::InSearch { key: "app/port".into(), search, delimiter: None }
                 }
                 _ => Position::Change { from: HistoryPosition::start_of(revision), skip: 2 },
             };

@@ -15,6 +15,10 @@ use crate::rpc::{Pacer, Reservation, Worker};
 
 pub(super) const JSON: &str = "application/json";
 
+/// JSON needs at most this many bytes for one byte of text, and for the rest of an entry.
+pub(super) const ESCAPED_BYTES_MAX: usize = 6;
+pub(super) const FIELDS_BYTES_MAX: usize = 256;
+
 /// Building a JSON object takes about as long as encoding this many bytes.
 const OBJECT_COST_BYTES: usize = 1 << 10;
 

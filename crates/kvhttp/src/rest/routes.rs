@@ -36,9 +36,10 @@ pub(super) enum Endpoint {
     LogOut,
     Events,
     Activity,
+    Envelope,
 }
 
-pub(crate) static ROUTES: [RestRoute; 14] = [
+pub(crate) static ROUTES: [RestRoute; 15] = [
     route("GET", "/v1/kv/", Endpoint::Get, &["rev", "stale"]),
     route("PUT", "/v1/kv/", Endpoint::Put, &["ttl", "fence"]),
     route("DELETE", "/v1/kv/", Endpoint::Delete, &["fence"]),
@@ -51,6 +52,7 @@ pub(crate) static ROUTES: [RestRoute; 14] = [
             "prefix",
             "start",
             "end",
+            "search",
             "delimiter",
             "limit",
             "cursor",
@@ -74,6 +76,7 @@ pub(crate) static ROUTES: [RestRoute; 14] = [
     route("DELETE", "/v1/token", Endpoint::LogOut, &[]),
     route("GET", "/v1/events", Endpoint::Events, &[]),
     route("GET", "/v1/activity", Endpoint::Activity, &["long"]),
+    route("POST", "/v1/request", Endpoint::Envelope, &[]),
 ];
 
 const fn route(
@@ -118,7 +121,7 @@ pub(super) fn allowed(path: &str) -> Result<HeaderValue, Error> {
     // The kind is not `not_found`, so that a script cannot take a typo for a missing key.
     HeaderValue::try_from(methods).ok().filter(|it| !it.is_empty()).ok_or_else(|| {
         let known = "/v1/kv/KEY, /v1/kv, /v1/history, /v1/usage, /v1/watch, /v1/status, \
-                     /v1/cluster, /v1/activity, /v1/user, /v1/token or /v1/events";
+                     /v1/cluster, /v1/activity, /v1/user, /v1/token, /v1/events or /v1/request";
         let error = Error::usage(format!("unknown path {}; use {known}", quoted(path)));
         error.with_status(StatusCode::NOT_FOUND)
     })

@@ -14,13 +14,13 @@ use kvstore::store::{
     Action, Condition, KeyState, Keys, LeaseId, Operation, SetLease, Ttl, View, WriteError,
     WriteOutcome,
 };
-use serde_json::{Map, json};
+use serde_json::{Map, Value, json};
 use tonic::{Code, Status};
 
 use super::context::Context;
 use super::error::Error;
 use super::preconditions::{self, Preconditions, Verdict, entity_tag};
-use super::response;
+use super::response::{self, ESCAPED_BYTES_MAX, FIELDS_BYTES_MAX, JSON};
 use super::url::{decimal, parse_text};
 use crate::body::{RequestBody, ResponseBody};
 use crate::json::json_key;
@@ -69,7 +69,11 @@ pub(super) async fn read_value(
         return Err(too_large());
     }
     let (mut value, mut reservation) = (Vec::new(), context.worker.shared.requests.empty());
-    while let Some(chunk) = body.next_chunk().await.map_err(unreadable)? {
+    let mut start = context.envelope.as_ref().map(|envelope| envelope.body_start.clone());
+    while let Some(chunk) = match start.take() {
+        None => body.next_chunk().await.map_err(unreadable)?,
+        start => start,
+    } {
         if value.len() + chunk.len() > bytes_max as usize {
             return Err(too_large());
         }
@@ -79,7 +83,7 @@ pub(super) async fn read_value(
     Ok((value.into(), reservation))
 }
 
-fn unreadable(status: Status) -> Error {
+pub(super) fn unreadable(status: Status) -> Error {
     match status.code() {
         Code::DeadlineExceeded => {
             Error::new(StatusCode::REQUEST_TIMEOUT, "timed_out", status.message())
@@ -104,6 +108,10 @@ impl Write<'_> {
 
     async fn apply(self, operation: TxnOperation) -> Result<Response<ResponseBody>, Error> {
         let (key, condition) = (&self.key, Condition::None);
+        // The response repeats the key, and must not be refused once the write is applied.
+        let bytes = ESCAPED_BYTES_MAX * key.len() + FIELDS_BYTES_MAX;
+        let memory = self.context.worker.shared.responses.reserve(bytes);
+        let memory = memory.map_err(|_| Error::out_of_memory())?;
         let written = match &operation {
             _ if !self.preconditions.is_empty() || !self.fences.is_empty() => {
                 self.transact(operation).await
@@ -114,7 +122,7 @@ impl Write<'_> {
             TxnOperation::Delete(_) => self.plain(Operation::Delete { key, condition }).await,
             _ => self.transact(operation).await,
         };
-        Ok(self.respond(written?))
+        Ok(self.respond(written?, memory))
     }
 
     async fn propose(&self, command: Bytes) -> Result<ServiceBody, Error> {
@@ -183,7 +191,7 @@ impl Write<'_> {
     }
 
     /// Responds with the object of `kvctl set -o json` or `kvctl del -o json`.
-    fn respond(&self, written: Written) -> Response<ResponseBody> {
+    fn respond(&self, written: Written, memory: Reservation) -> Response<ResponseBody> {
         let mut object = Map::new();
         json_key(&mut object, &self.key);
         let mut insert = |name: &str, value| object.insert(name.to_owned(), value);
@@ -199,7 +207,8 @@ impl Write<'_> {
         } else if let Written::Deleted(_) = written {
             insert("deleted", json!(1));
         }
-        let mut response = response::json(StatusCode::OK, &object.into());
+        let body = memory.cover(format!("{}\n", Value::from(object)).into());
+        let mut response = response::whole(StatusCode::OK, JSON, body);
         if let Written::Set(..) = written {
             response.headers_mut().insert(ETAG, entity_tag(revision));
         }

@@ -14,15 +14,16 @@ use hyper::body::Incoming;
 use hyper::server::conn::http1::Builder;
 use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
-use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, copy, sink};
 use tokio::time::timeout;
 
 use super::HEADER_BYTES_MAX;
 use super::connection::{Connection, InFlight};
 use super::socket::Socket;
 use super::websocket;
-use crate::body::{MayPause, RequestBody, ResponseBody, SLOW_CLIENT_TIMEOUT};
+use crate::body::{DISCARDED_BYTES_MAX, MayPause, RequestBody, ResponseBody, SLOW_CLIENT_TIMEOUT};
 use crate::gateway::Upgrade;
+use crate::rest;
 use crate::rpc::ResponseAborted;
 
 pub(super) async fn serve<T: AsyncRead + AsyncWrite + Unpin + 'static>(
@@ -42,7 +43,6 @@ pub(super) async fn serve<T: AsyncRead + AsyncWrite + Unpin + 'static>(
                 None => socket.forbid_pauses(),
             }
             if let Some(call) = response.extensions_mut().remove::<Upgrade>() {
-                socket.ignore_shutdown();
                 upgrade.set(Some(Box::new((call, in_flight.0.begin_request()))));
             }
             Ok::<_, Infallible>(
@@ -50,6 +50,7 @@ pub(super) async fn serve<T: AsyncRead + AsyncWrite + Unpin + 'static>(
             )
         }
     });
+    socket.ignore_shutdown();
     let protocol = async {
         let mut protocol = Builder::new()
             .max_buf_size(HEADER_BYTES_MAX as usize)
@@ -57,24 +58,55 @@ pub(super) async fn serve<T: AsyncRead + AsyncWrite + Unpin + 'static>(
             .writev(true)
             .serve_connection(TokioIo::new(socket.share()), service);
         // An error concerns only this client, and hyper has responded if that was possible.
-        tokio::select! {
+        let result = tokio::select! {
             biased;
-            _ = &mut protocol => {}
+            result = &mut protocol => result,
             () = connection.stopping() => {
                 Pin::new(&mut protocol).graceful_shutdown();
-                let _ = (&mut protocol).await;
+                (&mut protocol).await
             }
-        }
+        };
         if let Some((call, _in_flight)) = upgrade.take().map(|upgrade| *upgrade) {
             // The copy frees hyper's buffer.
             let unread = protocol.into_parts().read_buf.to_vec();
             Box::pin(websocket::serve(&connection.router, call, socket, &unread)).await;
+            return;
+        }
+        drop(protocol);
+        match result {
+            Err(error) if error.is_parse_too_large() => {
+                Box::pin(explain_large_head(connection, socket)).await;
+            }
+            // A clean shutdown could make an aborted response look complete.
+            Err(error) if !error.is_parse() => {}
+            _ => socket.close().await,
         }
     };
     tokio::select! {
         biased;
         () = socket.drive(protocol) => {}
         () = connection.evicted() => {}
+    }
+}
+
+/// Adds the REST API's error to the empty response with which hyper has rejected the URL or the
+/// headers of a request. hyper has no hook for that response.
+async fn explain_large_head<T: AsyncRead + AsyncWrite + Unpin>(
+    connection: &Connection,
+    socket: &Socket<T>,
+) {
+    if let Some(response) = socket.retract_from(b"HTTP/1.") {
+        let body = rest::head_too_large(HEADER_BYTES_MAX);
+        let fields = format!("content-type: application/json\r\ncontent-length: {}", body.len());
+        let head = String::from_utf8_lossy(&response).replace("content-length: 0", &fields);
+        socket.append((head + &body).as_bytes());
+    }
+    socket.close().await;
+    // Closing a socket with unread input resets it, and the client would lose the response.
+    let (mut rest, mut sink) = (socket.share().take(DISCARDED_BYTES_MAX as u64), sink());
+    tokio::select! {
+        _ = timeout(SLOW_CLIENT_TIMEOUT, copy(&mut rest, &mut sink)) => {}
+        () = connection.stopping() => {}
     }
 }
 

@@ -73,7 +73,7 @@ impl<T: AsyncWrite + Unpin> Socket<T> {
         self.0.borrow_mut().paused = None;
     }
 
-    /// Keeps the connection open after an upgrade, which hyper does not do for HTTP/1.0.
+    /// Keeps the connection open when hyper is done, for an upgrade or to amend its last response.
     pub(super) fn ignore_shutdown(&self) {
         self.0.borrow_mut().ignores_shutdown = true;
     }
@@ -92,6 +92,13 @@ impl<T: AsyncWrite + Unpin> Socket<T> {
     /// Adds a few bytes to the output, even if it is full.
     pub(super) fn append(&self, bytes: &[u8]) {
         self.0.borrow_mut().append(bytes);
+    }
+
+    /// Removes the output from the last occurrence of `start` on, unless that has been written.
+    pub(super) fn retract_from(&self, start: &[u8]) -> Option<Vec<u8>> {
+        let State { output, written, .. } = &mut *self.0.borrow_mut();
+        let at = output.get(*written..)?.windows(start.len()).rposition(|it| it == start)?;
+        Some(output.split_off(*written + at))
     }
 
     /// Runs the protocol of the connection, and writes its output whenever it waits and at its end.
