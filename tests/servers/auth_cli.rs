@@ -193,3 +193,20 @@ fn a_reset_of_the_root_password_waits_for_the_server_and_is_applied_once() {
     logged("handled before");
     cluster.sh("kvctl --user root:third user list").expect_code(0);
 }
+
+#[test]
+fn a_missing_login_does_not_look_like_an_outage() {
+    let cluster = with_auth();
+    let kvctl = format!("kvctl -e {}", cluster.server("s1").address());
+    for command in ["status", "status -o table", "member list", "leader show", "log s2"] {
+        // A server that does not respond within a second counts as unreachable.
+        let run = eventually(command, LIMIT, || {
+            Some(cluster.sh(&format!("{kvctl} {command}"))).filter(|run| run.code == Some(14))
+        });
+        assert_eq!(run.expect_text(14, "--user").stdout, "", "{command}");
+    }
+    let status = eventually("the status", LIMIT, || {
+        Some(cluster.sh("kvctl status -o json")).filter(|run| run.code == Some(14))
+    });
+    assert_eq!(status.json()["members"][0]["error"]["kind"], "access_denied");
+}

@@ -6,7 +6,7 @@ use std::os::unix::ffi::OsStrExt;
 use std::time::Instant;
 
 use bytes::Bytes;
-use kvstore::client::{ClientError, ServerCondition, ServerReport};
+use kvstore::client::{ClientError, ClusterStatus, ServerCondition, ServerReport};
 use kvstore::wire::response::{LogEntries, ServerRole, StatusReport};
 use kvstore::{
     AtRevision, AuthError, Error, ErrorKind, KeyValue, List, ListStream, Page, Revision,
@@ -177,6 +177,19 @@ impl CommandContext {
                 Failure::new(Exit::Unreachable, format!("cannot reach {server}: {condition}"))
             }
         })
+    }
+}
+
+/// Fails if this client's login or certificates are the reason why it sees no leader. A failure of
+/// TLS with only some servers is a problem of those servers.
+pub(crate) fn check_access(status: &ClusterStatus) -> Result<(), Failure> {
+    let is_alone = status.reports().next().is_none();
+    let is_own_fault =
+        |it: &ServerCondition| it.is_access_failure() && (is_alone || it.access_error().is_some());
+    let mut failures = status.servers.iter().filter_map(|it| it.report.as_ref().err());
+    match status.leader().is_none() && failures.any(is_own_fault) {
+        true => Err(status.without_answer().into()),
+        false => Ok(()),
     }
 }
 

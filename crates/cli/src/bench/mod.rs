@@ -19,6 +19,7 @@ use crate::args::{BenchArgs, BenchOperation, BenchTarget};
 use crate::context::{CommandContext, ServerAddress};
 use crate::exit::Exit;
 use crate::failure::Failure;
+use crate::requests::check_access;
 use pace::Pace;
 use report::{Report, Tally};
 
@@ -171,6 +172,7 @@ async fn warm_up(clients: &[Client]) -> Result<(), Failure> {
 /// A server that plays a part.
 async fn find(context: &CommandContext, role: ServerRole) -> Result<Vec<ServerAddress>, Failure> {
     let status = context.client().cluster().status().await;
+    check_access(&status)?;
     let server = status.find(role).ok_or_else(|| {
         Failure::new(Exit::NoLeader, format!("no reachable server is a {role}"))
             .hint("check the servers: kvctl status")

@@ -10,6 +10,7 @@ use crate::context::CommandContext;
 use crate::exit::Exit;
 use crate::failure::Failure;
 use crate::output::Answer;
+use crate::requests::check_access;
 
 /// Who leads.
 struct Leader {
@@ -40,6 +41,7 @@ pub(crate) async fn run(context: &CommandContext, args: LeaderArgs) -> Result<()
 
 async fn find(context: &CommandContext) -> Result<Leader, Failure> {
     let status = context.client().cluster().status().await;
+    check_access(&status)?;
     let leader = status.leader().map(|leader| Leader {
         id: leader.node.clone(),
         address: leader.address.clone(),

@@ -10,6 +10,7 @@ use crate::args::LogArgs;
 use crate::context::{CommandContext, ServerAddress};
 use crate::failure::Failure;
 use crate::output::{Answer, Format, Table};
+use crate::requests::check_access;
 
 /// How many entries are asked for at a time.
 const PAGE_ENTRIES_MAX: u32 = 1000;
@@ -155,6 +156,7 @@ async fn find(context: &CommandContext, id: Option<&str>) -> Result<ServerAddres
         return Ok(server.clone());
     }
     let status = context.client().cluster().status().await;
+    check_access(&status)?;
     let servers = || status.servers.iter().map(|server| &server.endpoint);
     let found = servers().find(|server| server.id.as_deref() == Some(id));
     found.cloned().ok_or_else(|| {

@@ -21,6 +21,7 @@ use crate::context::CommandContext;
 use crate::failure::Failure;
 use crate::invocation::Invocation;
 use crate::output::{self, Answer};
+use crate::requests::check_access;
 
 pub(super) struct StatusAnswer<'a> {
     status: &'a ClusterStatus,
@@ -222,7 +223,12 @@ fn receiving_json(receiving: &Receiving) -> Value {
 /// `kvctl status`.
 pub(crate) async fn run(context: &CommandContext) -> Result<(), Failure> {
     let status = context.client().cluster().status().await;
-    context.answer(&StatusAnswer::request(context, &status).await)?;
+    let access = check_access(&status);
+    // A table without a leader would look like an outage. JSON names the cause for each server.
+    if access.is_ok() || context.format().is_json() {
+        context.answer(&StatusAnswer::request(context, &status).await)?;
+    }
+    access?;
     for warning in warnings(&status) {
         context.note(&warning);
     }

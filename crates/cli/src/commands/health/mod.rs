@@ -10,7 +10,7 @@ use std::io::{self, Write};
 use std::time::{Duration, Instant};
 
 use kvstore::Client;
-use kvstore::client::{ClientError, ClusterStatus, ServerCondition, ServerReport};
+use kvstore::client::{ClientError, ClusterStatus, ServerReport};
 use kvstore::wire::response::{MemberKind, ServerRole, StatusReport};
 use serde_json::{Value, json};
 
@@ -21,6 +21,7 @@ use crate::context::CommandContext;
 use crate::exit::Exit;
 use crate::failure::Failure;
 use crate::output::Answer;
+use crate::requests::check_access;
 use problems::{Goal, Problem, ProblemKind};
 
 /// How long members have to reach the goal, in addition to two heartbeat intervals. An idle
@@ -105,18 +106,6 @@ async fn check(client: &Client) -> Result<Health, Failure> {
             return Ok(Health::new(Some(leader.clone()), problems, &servers));
         }
         tokio::time::sleep(POLL_INTERVAL).await;
-    }
-}
-
-/// Fails if this client's login or certificates are the reason why it sees no leader. A failure of
-/// TLS with only some servers is a problem of those servers.
-fn check_access(status: &ClusterStatus) -> Result<(), Failure> {
-    let is_alone = status.reports().next().is_none();
-    let is_own_fault =
-        |it: &ServerCondition| it.is_access_failure() && (is_alone || it.access_error().is_some());
-    match status.servers.iter().filter_map(|it| it.report.as_ref().err()).any(is_own_fault) {
-        true => Err(status.without_answer().into()),
-        false => Ok(()),
     }
 }
 
