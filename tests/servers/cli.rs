@@ -376,3 +376,13 @@ fn a_reader_that_has_seen_enough_is_no_error() {
     let run = run(command, &["-c", &script], b"").expect_code(0);
     assert_eq!((run.stdout.as_str(), run.stderr.as_str()), ("x", ""));
 }
+
+#[test]
+fn version_prints_json_on_request() {
+    let text = alone(&["version"]).expect_code(0).stdout;
+    for format in ["json", "jsonl"] {
+        let version = alone(&["version", "-o", format]).expect_code(0).json();
+        assert_eq!(version["version"], env!("CARGO_PKG_VERSION"));
+        assert!(text.ends_with(&format!("feature level {}\n", version["feature_level_max"])));
+    }
+}

@@ -4,8 +4,9 @@
 use std::io::{self, BufWriter, Write};
 use std::time::Instant;
 
+use kvhttp::KeySearch;
 use kvstore::store::{Content, EntryRef, KeyState};
-use kvstore::{Cursor, KeyValue, List, Page};
+use kvstore::{Cursor, KeyValue, List, ListStream, Page};
 use serde_json::{Map, Value, json};
 
 use crate::context::CommandContext;
@@ -22,21 +23,24 @@ pub(crate) enum Shown {
     Key,
 }
 
-/// Reads keys and prints them.
+/// Reads keys and prints them, or only those that match a search.
 pub(crate) async fn print(
     context: &CommandContext,
     selection: &Selection,
-    list: List,
+    (list, search): (List, Option<&KeySearch>),
     shown: Shown,
     format: Format,
 ) -> Result<(), Failure> {
     let list = if shown == Shown::Key { list.keys_only() } else { list };
     let cursor = match format {
         Format::Text | Format::Jsonl | Format::Value => {
-            print_as_they_arrive(context, selection, list, shown, format).await?
+            print_as_they_arrive(context, selection, (list, search), shown, format).await?
         }
         Format::Table | Format::Json => {
-            let page = context.page(selection, list).await?;
+            let page = match search {
+                None => context.page(selection, list).await?,
+                Some(search) => collect_matches(context, selection, list, search).await?,
+            };
             let mut out = BufWriter::new(io::stdout());
             output::print(&KeyPage { page: &page, shown }, format, &mut out)?;
             // The document has the cursor in a field.
@@ -51,19 +55,53 @@ pub(crate) async fn print(
     Ok(())
 }
 
+/// Returns the next key that the search selects. The binary protocol has no search, so that of the
+/// REST API runs here, which also works with servers of earlier releases.
+async fn next_match(
+    stream: &mut ListStream,
+    search: Option<&KeySearch>,
+) -> Result<Option<KeyValue>, Failure> {
+    while let Some(entry) = stream.next().await? {
+        if search.is_none_or(|search| search.matches(&entry.key)) {
+            return Ok(Some(entry));
+        }
+    }
+    Ok(None)
+}
+
+/// Reads a list, and keeps only the matching keys in memory.
+async fn collect_matches(
+    context: &CommandContext,
+    selection: &Selection,
+    list: List,
+    search: &KeySearch,
+) -> Result<Page, Failure> {
+    let start = Instant::now();
+    let (mut stream, mut entries) = (context.stream(selection, list).await?, Vec::new());
+    while let Some(mut entry) = next_match(&mut stream, Some(search)).await? {
+        // A slice would keep the whole frame in which it has arrived.
+        (entry.key, entry.value) = (entry.key.to_vec().into(), entry.value.to_vec().into());
+        entries.push(entry);
+    }
+    let mut page = stream.collect().await?;
+    page.entries = entries;
+    context.trace(page.revision, start);
+    Ok(page)
+}
+
 /// One line for each key. If the answer breaks off, the lines that were printed are right, and the
 /// failure says that they are not all. Returns where the keys beyond the limit begin.
 async fn print_as_they_arrive(
     context: &CommandContext,
     selection: &Selection,
-    list: List,
+    (list, search): (List, Option<&KeySearch>),
     shown: Shown,
     format: Format,
 ) -> Result<Option<Cursor>, Failure> {
     let start = Instant::now();
     let mut stream = context.stream(selection, list).await?;
     let mut out = BufWriter::new(io::stdout());
-    while let Some(entry) = stream.next().await? {
+    while let Some(entry) = next_match(&mut stream, search).await? {
         print_line(&mut out, format, &entry, shown)?;
     }
     out.flush()?;

@@ -134,7 +134,7 @@ fn run(cli: Cli) -> Result<(), Failure> {
         Command::Etcd(_) => Err(Failure::usage("kvctl's options do not apply to `kvctl etcd`")
             .hint("start the line with `kvctl etcd`; to list its flags, run: kvctl etcd --help")),
         Command::Help(args) => print_text(&help::explain(&args.topic)?),
-        Command::Version => print_text(&version::text()),
+        Command::Version => output::print_stdout(&version::Version, global.output),
         Command::Completions(args) => print_text(&completion::script(&args.shell)?),
         Command::Man(args) => help::write_pages(&args.directory),
         Command::Backup(args) => backup::run(&global, args.command),

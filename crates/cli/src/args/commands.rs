@@ -215,12 +215,16 @@ pub(crate) struct TxnArgs {
 Examples:
   kvctl show
   kvctl show app/
+  kvctl show app/ --search port
   kvctl show app/ --rev 17
   kvctl show -o jsonl > keys.jsonl")]
 pub(crate) struct ShowArgs {
     /// Include only keys with this prefix
     #[arg(value_parser = values::raw(), add = Completes::Keys)]
     pub(crate) prefix: Option<Bytes>,
+    /// Include only keys that contain TEXT after the prefix; ASCII letters match in either case
+    #[arg(long, value_name = "TEXT", value_parser = values::raw())]
+    pub(crate) search: Option<Bytes>,
     /// When
     #[command(flatten)]
     pub(crate) at: RevisionArgs,

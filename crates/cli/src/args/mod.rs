@@ -286,7 +286,12 @@ error and reports its line number.")]
     /// Generate man pages
     Man(ManArgs),
     /// Print the version
-    #[command(after_help = "Example:\n  kvctl version")]
+    #[command(after_help = "\
+Examples:
+  kvctl version
+  kvctl version -o json
+
+The JSON fields are version, protocol_min, protocol_max, build_commit and feature_level_max.")]
     Version,
 }
 

@@ -2,6 +2,7 @@
 
 use std::io::{self, Write};
 
+use kvhttp::KeySearch;
 use kvstore::{Cursor, KeyValue, Revision};
 use serde_json::{Value, json};
 
@@ -106,7 +107,7 @@ pub(crate) async fn get(context: &CommandContext, args: GetArgs) -> Result<(), F
     }
     let is_keys_only = args.keys_only || args.cursor.as_ref().is_some_and(Cursor::is_keys_only);
     let shown = if is_keys_only { Shown::Key } else { Shown::Value };
-    key_output::print(context, &selection, list, shown, context.format()).await
+    key_output::print(context, &selection, (list, None), shown, context.format()).await
 }
 
 /// `kvctl show`: a table unless another format is asked for.
@@ -117,5 +118,7 @@ pub(crate) async fn show(context: &CommandContext, args: ShowArgs) -> Result<(),
     };
     let prefix = args.prefix.unwrap_or_default();
     let list = args.at.apply(context.client().list(&prefix));
-    key_output::print(context, &Selection::Prefix(prefix), list, Shown::Value, format).await
+    let search = KeySearch::new(&prefix, &args.search.unwrap_or_default());
+    let selection = Selection::Prefix(prefix);
+    key_output::print(context, &selection, (list, search.as_ref()), Shown::Value, format).await
 }

@@ -157,7 +157,7 @@ async fn run(
         Command::Help(args) => {
             context.print(&context.invocation().typed(&help::explain(&args.topic)?))
         }
-        Command::Version => context.print(&crate::version::text()),
+        Command::Version => context.answer(&crate::version::Version),
         Command::Lock(_) | Command::Elect(_) => {
             Err(Failure::usage("lock and elect are not available in the interactive shell")
                 .verbatim(format!(
