@@ -73,6 +73,23 @@ fn a_single_server_refuses_only_what_needs_the_value_and_names_its_key() {
 }
 
 #[test]
+fn a_large_range_names_a_damaged_key_far_from_its_start() {
+    let filled = Filled::new(1);
+    let damaged = key(damage_one_value(&filled, "s1"));
+    wait_until_lost(&filled, &damaged);
+    // The oldest file has the lowest keys, so a descending response reaches them last.
+    let range = json!({ "key": base64("k/"), "range_end": base64("k0"), "sort_order": "DESCEND" });
+    let txn = json!({ "success": [{ "request_range": range }] });
+    for (path, request) in [("/v3/kv/range", &range), ("/v3/kv/txn", &txn)] {
+        let (status, error) = filled.gateway("s1").post(path, request);
+        assert!(status != 200 && error["message"].as_str().unwrap().contains(&damaged), "{path}");
+    }
+    for keys in [damaged.as_str(), "--prefix k/ --reverse"] {
+        filled.cluster.sh(&format!("kvctl get {keys} --timeout 60s")).expect_text(6, &damaged);
+    }
+}
+
+#[test]
 fn only_users_who_may_read_a_damaged_key_learn_its_name() {
     let filled = Filled::new(1);
     for line in [

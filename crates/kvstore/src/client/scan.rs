@@ -7,10 +7,10 @@ use super::error::ClientError;
 use super::stream_link::{Interrupted, StreamLink};
 use super::transport::Transport;
 use crate::store::{KeyVersion, Rejection, Revision};
-use crate::wire::Response;
 use crate::wire::query::{PinnedRevision, ScanAt, StoreAnswer};
 use crate::wire::request::{self, Consistency, Content, Order, Request, Route, Selection};
 use crate::wire::response::{ChunkEnd, KeysChunk, ScanCount};
+use crate::wire::{ErrorCode, Response};
 use bytes::Bytes;
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -230,6 +230,11 @@ impl KeyStream {
             }
             Ok(Response::Error(error)) if let Some(error) = error.code.access_error() => {
                 Err(ClientError::denied(self.link.server(), error))
+            }
+            // A lost value fails a scan with the same error in any of its chunks.
+            Ok(Response::Error(error)) if error.code == ErrorCode::Internal => {
+                let (code, text, server) = (error.code, error.text, self.link.server());
+                Err(ClientError::Refused { code, text, server, leader: None })
             }
             Ok(Response::Error(error)) => Err(failed(error.text)),
             Ok(_) => Err(failed("unexpected response during the scan".into())),

@@ -131,6 +131,12 @@ impl Record {
         }
     }
 
+    /// Whether the last read of its value has failed, and no repair has succeeded since.
+    #[must_use]
+    pub fn is_damaged(&self) -> bool {
+        self.stored().is_some_and(|value| value.is_unreadable())
+    }
+
     /// Records that no member has supplied the damaged value, so that requests stop retrying.
     pub(crate) fn on_repair_failed(&self) {
         self.stored().inspect(|value| value.on_repair_failed());

@@ -56,6 +56,8 @@ pub(super) struct Entries {
     fields: Fields,
     /// The number of entries whose value is shown, but not loaded.
     stored_count: usize,
+    /// The first of those whose value is known to be damaged.
+    pub(super) damaged: Option<Box<Record>>,
     /// Their size in protobuf, with tags and lengths.
     pub(super) protobuf_bytes: usize,
 }
@@ -192,12 +194,15 @@ impl Output {
 
 impl Entries {
     fn new(list: Vec<Record>, fields: Fields) -> Entries {
-        let (mut protobuf_bytes, mut stored_count) = (0, 0);
+        let (mut protobuf_bytes, mut stored_count, mut damaged) = (0, 0, None);
         for record in &list {
             protobuf_bytes += fields.protobuf_bytes(record);
             stored_count += usize::from(fields.must_load(record));
+            if damaged.is_none() && fields.must_load(record) && record.is_damaged() {
+                damaged = Some(Box::new(record.clone()));
+            }
         }
-        Entries { list: list.into(), fields, stored_count, protobuf_bytes }
+        Entries { list: list.into(), fields, stored_count, damaged, protobuf_bytes }
     }
 
     pub(super) fn len(&self) -> usize {

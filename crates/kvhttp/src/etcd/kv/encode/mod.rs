@@ -11,7 +11,7 @@ use std::collections::VecDeque;
 use bytes::Bytes;
 use futures_util::{StreamExt, stream};
 use kvstore::frontend::Handle;
-use kvstore::store::EntryRef;
+use kvstore::store::{EntryRef, Unloaded};
 use tokio::sync::OwnedSemaphorePermit;
 use tonic::Status;
 
@@ -77,8 +77,8 @@ impl From<Output> for KvReply {
 }
 
 impl KvReply {
-    /// Loads the first stored values, so that a failure can still be reported with a status. The
-    /// others are loaded as the client reads the response.
+    /// Loads the first stored values, and tries one that is known to be damaged, while a failure
+    /// can still be reported with a status. The others are loaded as the client reads the response.
     pub(super) async fn load(
         call: &Call,
         (mut output, held): Held<Output>,
@@ -87,7 +87,12 @@ impl KvReply {
         if let Some(loader) = &loader {
             let mut lists = Vec::new();
             output.lists(&mut lists);
-            let loading = Entries::load_front(lists.into_iter(), loader, LOADED_BYTES);
+            let loading = async {
+                if let Some(damaged) = lists.iter_mut().find_map(|it| it.damaged.take()) {
+                    loader.load(Unloaded::version(&damaged)).await?;
+                }
+                Entries::load_front(lists.into_iter(), loader, LOADED_BYTES).await
+            };
             Box::pin(loading).await.map_err(errors::service)?;
         }
         Ok(KvReply { output, held, loader })
