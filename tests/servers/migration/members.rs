@@ -172,3 +172,23 @@ fn a_removed_server_closes_its_http_address_and_its_streams() {
     eventually("the listener to close", LIMIT, || TcpStream::connect(removed.address).err());
     TcpStream::connect(address(&cluster, 3)).expect("the server still runs");
 }
+
+#[test]
+fn member_list_shows_a_reservation_under_the_id_that_removes_it() {
+    let cluster = started(1, "");
+    let at = address(&cluster, 2);
+    let number = add(Gateway::of(cluster.server("s1")), at, true);
+    let id = format!("{:x}", number.as_str().unwrap().parse::<u64>().unwrap());
+    let reserved = eventually("the reservation in JSON", LIMIT, || {
+        let run = cluster.sh("kvctl member list -o json");
+        (run.code == Some(0)).then(|| run.json())?["members"].get(1).cloned()
+    });
+    let fields = ["id", "kind", "address", "becomes"].map(|name| reserved[name].clone());
+    assert_eq!(json!(fields), json!([id, "reserved", at.to_string(), "learner"]));
+    eventually("the reservation in the table", LIMIT, || {
+        let table = cluster.sh("kvctl member list").stdout;
+        table.lines().any(|it| it.contains(&id) && it.contains("unstarted learner")).then_some(())
+    });
+    cluster.kvctl(&["member", "remove", &id]).expect_code(0);
+    assert!(!cluster.sh("kvctl member list").stdout.contains(&id));
+}

@@ -4,9 +4,10 @@
 use std::io::{self, Write};
 use std::time::Instant;
 
-use kvstore::ErrorKind;
 use kvstore::wire::admin::MemberChange;
+use kvstore::wire::details::ReservedMember;
 use kvstore::wire::response::{Feed, Member, MemberKind, SnapshotProgress, StatusReport};
+use kvstore::{Endpoint, ErrorKind};
 use serde_json::{Value, json};
 
 use crate::args::{AddArgs, MemberArgs, MemberCommand, RemoveArgs, ReplaceArgs};
@@ -14,11 +15,20 @@ use crate::context::{self, CommandContext};
 use crate::exit::Exit;
 use crate::failure::Failure;
 use crate::output::{self, Answer, Table};
+use crate::requests::check_access;
 
 /// The members as one server knows them.
 struct Members {
     /// Who says so; the leader, if there is one.
     report: Box<StatusReport>,
+    reserved: Vec<ReservedMember>,
+}
+
+/// The server whose member list is the most recent.
+struct Source {
+    endpoint: Endpoint,
+    report: Box<StatusReport>,
+    is_leader: bool,
 }
 
 impl Answer for Members {
@@ -52,6 +62,13 @@ impl Answer for Members {
                 replication_state(member),
             ]);
         }
+        for member in &self.reserved {
+            let (id, address) = (format!("{:x}", member.number), member.address.as_str());
+            let state = format!("unstarted {}", reserved_kind(member));
+            table.row(
+                [&id, "reserved", address, "-", "-", "never", &state].map(String::from).into(),
+            );
+        }
         writeln!(out, "{table}")?;
         match self.unsettled() {
             Some(text) => writeln!(out, "{}", output::fitted(&text)),
@@ -73,11 +90,27 @@ impl Answer for Members {
     }
 
     fn json_lines(&self) -> Vec<Value> {
-        self.report.members.iter().map(member_json).collect()
+        let reserved = self.reserved.iter().map(reserved_json);
+        self.report.members.iter().map(member_json).chain(reserved).collect()
     }
 }
 
 impl Members {
+    /// Adds the reservations, which a status report does not have.
+    async fn request(context: &CommandContext, source: Source) -> Members {
+        let Source { endpoint, report, .. } = source;
+        let details = context.client().cluster().details_of(&endpoint).await;
+        let reserved = details.map(|it| it.reserved_members).unwrap_or_else(|why| {
+            context.note(&format!(
+                "reserved members may be missing, because {} did not report them ({why}); retry: \
+                 kvctl member list",
+                report.node
+            ));
+            Vec::new()
+        });
+        Members { report, reserved }
+    }
+
     /// The voters without whose acknowledgements the leader's next entry is not committed: all
     /// that have not given one. No member is waited for where everything is committed.
     fn commit_waits_for(&self) -> Vec<&str> {
@@ -185,6 +218,26 @@ fn member_json(member: &Member) -> Value {
     })
 }
 
+fn reserved_kind(member: &ReservedMember) -> &'static str {
+    if member.is_learner { "learner" } else { "voter" }
+}
+
+/// It has every field of a member. Its ID is the one that `kvctl member remove` accepts.
+fn reserved_json(member: &ReservedMember) -> Value {
+    json!({
+        "id": format!("{:x}", member.number),
+        "kind": "reserved",
+        "replaces": null,
+        "address": member.address,
+        "incarnation": null,
+        "matched": null,
+        "state": null,
+        "sending": null,
+        "heard_ms_ago": null,
+        "becomes": reserved_kind(member),
+    })
+}
+
 /// `kvctl member`.
 pub(crate) async fn run(context: &CommandContext, args: MemberArgs) -> Result<(), Failure> {
     match args.command {
@@ -200,25 +253,27 @@ pub(crate) async fn run(context: &CommandContext, args: MemberArgs) -> Result<()
 }
 
 async fn list(context: &CommandContext) -> Result<(), Failure> {
-    let (report, leads) = find(context).await?;
-    if !leads {
+    let source = find(context).await?;
+    if !source.is_leader {
         context.note(&format!(
             "the cluster has no leader; showing the members known to {}",
-            report.node
+            source.report.node
         ));
     }
-    context.answer(&Members { report })
+    context.answer(&Members::request(context, source).await)
 }
 
 /// What the leader knows, or, without one, the server that has seen most of the log.
-async fn find(context: &CommandContext) -> Result<(Box<StatusReport>, bool), Failure> {
+async fn find(context: &CommandContext) -> Result<Source, Failure> {
     let status = context.client().cluster().status().await;
-    if let Some(leader) = status.leader() {
-        return Ok((Box::new(leader.clone()), true));
-    }
-    let latest = status.reports().max_by_key(|report| (report.term, report.last));
-    let latest = latest.ok_or_else(|| status.without_answer())?;
-    Ok((Box::new(latest.clone()), false))
+    check_access(&status)?;
+    let sources = status.servers.iter().filter_map(|server| {
+        let report = server.report.clone().ok()?;
+        let is_leader = status.leader() == Some(&*report);
+        Some(Source { endpoint: server.endpoint.clone(), report, is_leader })
+    });
+    let latest = sources.max_by_key(|it| (it.is_leader, it.report.term, it.report.last));
+    Ok(latest.ok_or_else(|| status.without_answer())?)
 }
 
 async fn add(context: &CommandContext, args: AddArgs) -> Result<(), Failure> {
@@ -292,7 +347,7 @@ async fn change(context: &CommandContext, change: MemberChange) -> Result<(), Fa
 async fn until_it_votes(context: &CommandContext, id: &str) -> Result<(), Failure> {
     let (mut seen, mut moved) = (None, Instant::now());
     loop {
-        if let Ok((report, true)) = find(context).await {
+        if let Ok(Source { report, is_leader: true, .. }) = find(context).await {
             match PromotionProgress::of(&report, id) {
                 PromotionProgress::CatchesUp { matched, sent_bytes, activity } => {
                     let progress = Some((matched, sent_bytes));
@@ -389,12 +444,13 @@ impl Answer for Done {
 
 async fn done(context: &CommandContext, id: &str, what: &'static str) -> Result<(), Failure> {
     // A leader that was taken out has a successor soon.
-    let led = context.until(async || find(context).await.ok().filter(|(_, leads)| *leads)).await;
-    let report = match led {
-        Some((report, _)) => report,
-        None => find(context).await?.0,
+    let led = context.until(async || find(context).await.ok().filter(|it| it.is_leader)).await;
+    let source = match led {
+        Some(source) => source,
+        None => find(context).await?,
     };
-    context.confirm(&Done { id: id.to_owned(), what, members: Members { report } })
+    let members = Members::request(context, source).await;
+    context.confirm(&Done { id: id.to_owned(), what, members })
 }
 
 /// Between two looks at a server that catches up.
@@ -468,7 +524,7 @@ mod tests {
     #[test]
     fn a_commit_waits_for_the_voters_that_have_not_acknowledged() {
         let waits = |report: StatusReport| {
-            let members = Members { report: Box::new(report) };
+            let members = Members { report: Box::new(report), reserved: Vec::new() };
             members.commit_waits_for().join(" ")
         };
         assert_eq!(waits(report(MemberKind::Voter)), "s2");

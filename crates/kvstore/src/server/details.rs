@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
-use raft::node::RoleName;
+use raft::node::{ReservedRole, RoleName};
 use raft::replica::Replica;
 
 use super::local::LocalMember;
@@ -16,7 +16,7 @@ use crate::comparison::Comparison;
 use crate::config::Config;
 use crate::leader::quota::{Quota, StorageUsage};
 use crate::store::{Record, Store};
-use crate::wire::details::{DetailReport, WriteRefusal};
+use crate::wire::details::{DetailReport, ReservedMember, WriteRefusal};
 
 impl Server {
     pub(super) fn detail_report(&self) -> DetailReport {
@@ -48,8 +48,18 @@ impl Server {
             purge_bytes_left: purge.map_or(0, |purge| purge.stale_bytes),
             latency: Some(self.latency_report()),
             sees_other_cluster: self.other_cluster().is_some(),
+            reserved_members: reserved_members(&self.local),
         }
     }
+}
+
+fn reserved_members(local: &LocalMember) -> Vec<ReservedMember> {
+    let reservations = local.node().into_iter().flat_map(|it| it.configuration().reservations());
+    Vec::from_iter(reservations.map(|it| ReservedMember {
+        number: it.id,
+        address: it.address.clone(),
+        is_learner: it.role == ReservedRole::Learner,
+    }))
 }
 
 /// A takeover leaves etcd's files next to the state.

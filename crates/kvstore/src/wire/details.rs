@@ -98,6 +98,22 @@ pub struct DetailReport {
     /// before this field.
     #[serde(skip)]
     pub sees_other_cluster: bool,
+    /// The members that were added through etcd's API and have not joined. A report may end before
+    /// this field.
+    #[serde(skip)]
+    pub reserved_members: Vec<ReservedMember>,
+}
+
+/// A reservation for a member that has not joined.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct ReservedMember {
+    /// Its ID in etcd's API.
+    pub number: u64,
+    /// The address from which its server may join.
+    pub address: String,
+    /// Whether it will stay a learner until it is promoted.
+    pub is_learner: bool,
 }
 
 impl DetailReport {
@@ -163,6 +179,7 @@ impl Message for DetailReport {
             append_optional(out, &self.purge_bytes_left),
             append_optional(out, &self.latency),
             append_optional(out, &self.sees_other_cluster),
+            append_optional(out, &self.reserved_members),
         ];
         out.truncate(ends.into_iter().flatten().max().unwrap_or(required_end));
     }
@@ -183,6 +200,7 @@ impl Message for DetailReport {
             purge_bytes_left: take_optional(&mut rest)?,
             latency: take_optional(&mut rest)?,
             sees_other_cluster: take_optional(&mut rest)?,
+            reserved_members: take_optional::<ReservedList>(&mut rest)?.0,
             ..report
         })
     }
@@ -212,3 +230,8 @@ struct ServerIds(#[serde(deserialize_with = "codec::at_most::<ITEMS_MAX, _, _>")
 
 #[derive(Default, Deserialize)]
 struct KeyList(#[serde(deserialize_with = "codec::at_most::<ITEMS_MAX, _, _>")] Vec<Bytes>);
+
+#[derive(Default, Deserialize)]
+struct ReservedList(
+    #[serde(deserialize_with = "codec::at_most::<ITEMS_MAX, _, _>")] Vec<ReservedMember>,
+);

@@ -4,7 +4,7 @@ use bytes::BytesMut;
 
 use super::{Golden, encoded};
 use crate::store::FeatureLevel;
-use crate::wire::details::{DetailReport, Details, WriteRefusal};
+use crate::wire::details::{DetailReport, Details, ReservedMember, WriteRefusal};
 use crate::wire::frame::Message;
 use crate::wire::latency::{Latency, LatencyReport};
 
@@ -56,6 +56,8 @@ pub(super) fn add(golden: &mut Golden) {
     golden.add_frame("details/request", &bytes, &request, |it| Details::decode_body(&it.body));
     let differs_from = vec!["s2".to_owned()];
     let (build_commit, level_hold) = (Some("0123abcd".to_owned()), Some(FeatureLevel(0)));
+    let reserved_members =
+        vec![ReservedMember { number: 300, address: "h:2380".to_owned(), is_learner: true }];
     for (name, report) in [
         ("details/report/empty", DetailReport::default()),
         ("details/report/disk-full", report(WriteRefusal::DISK_FULL)),
@@ -71,6 +73,7 @@ pub(super) fn add(golden: &mut Golden) {
             "details/report/other-cluster",
             DetailReport { sees_other_cluster: true, ..damage_report() },
         ),
+        ("details/report/reserved", DetailReport { reserved_members, ..DetailReport::default() }),
     ] {
         let bytes = encoded(1, &report);
         golden.add_frame(name, &bytes, &report, |it| DetailReport::decode_body(&it.body));
@@ -84,11 +87,11 @@ fn a_report_may_have_later_fields_but_must_not_be_truncated() {
     for length in 0..body.len() {
         assert!(DetailReport::decode_body(&body.clone().freeze().slice(..length)).is_err());
     }
-    body.extend_from_slice(b"\0\0\0\0\0\0\0\0\0\0\0\0later");
+    body.extend_from_slice(b"\0\0\0\0\0\0\0\0\0\0\0\0\0later");
     assert_eq!(DetailReport::decode_body(&body.split().freeze()), Ok(report));
     named_report().encode_body(&mut body);
     assert!(DetailReport::decode_body(&body.clone().freeze().slice(..body.len() - 1)).is_err());
-    body.extend_from_slice(b"\x01\x01d\0\0\0\0\0\0\0\0\0\0later");
+    body.extend_from_slice(b"\x01\x01d\0\0\0\0\0\0\0\0\0\0\0later");
     let with_files = DetailReport { etcd_files: Some("d".to_owned()), ..named_report() };
     assert_eq!(DetailReport::decode_body(&body.freeze()), Ok(with_files));
 }
