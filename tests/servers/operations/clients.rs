@@ -89,6 +89,18 @@ fn top_names_the_clients_of_all_members() {
 }
 
 #[test]
+fn top_shows_a_health_check_without_a_key_or_a_failure() {
+    let cluster = with_quotas(1, "");
+    enable_auth(&cluster);
+    cluster.sh(&format!("{ANA} health --wait 60s")).expect_code(0);
+    let top = cluster.sh(&format!("{ROOT} top --long -o json")).expect_code(0).json();
+    let mut rows = top["requests"].as_array().unwrap().iter();
+    let probe = rows.find(|it| it["operation"] == "health").unwrap_or_else(|| panic!("{top}"));
+    assert_eq!((&probe["user"], &probe["failures"]), (&json!("ana"), &json!(0)));
+    assert!(!top["prefixes"].to_string().contains("health"), "{top}");
+}
+
+#[test]
 fn a_full_prefix_refuses_only_its_own_growth() {
     let cluster = with_quotas(3, "");
     let follower = Gateway::of(cluster.server(&cluster.follower()));

@@ -8,12 +8,14 @@ use crate::service::{
     Admin, Effect, ErrorKind, Inspection, NumberedChange, Operation, Response, ResponseBody, Scope,
     ServiceError,
 };
+use crate::store::auth::AuthError;
 use crate::store::nested::{NestedTxn, Step};
 use crate::store::txn::{Transaction, TxnOperation};
 use crate::store::{
     Keys, LeaseId, LogCommand, Mutation, Revision, SetLease, WriteError, WriteOutcome,
 };
 use crate::wire::auth::AuthRequest;
+use crate::wire::details::PROBE_KEY;
 use crate::wire::lease::LeaseSubject;
 
 /// The operation with which a continuous backup reads the log, several times a second.
@@ -57,6 +59,22 @@ pub(crate) enum Outcome {
     Failed(ServiceError),
     /// Its client has left before the response.
     Cancelled,
+}
+
+impl Description {
+    /// Describes the read with which `kvctl health` confirms a leader as a health check. Its key is
+    /// not the client's choice, and a denial confirms the leader as well.
+    pub(super) fn recognize_probe(&mut self) {
+        if !matches!(self.subject.keys.as_slice(), [("get", Keys::Key(key))] if key == PROBE_KEY) {
+            return;
+        }
+        self.subject = Subject::read("health", []);
+        if let Outcome::Failed(error) = &self.outcome
+            && matches!(error.kind, ErrorKind::Auth(AuthError::PermissionDenied(_)))
+        {
+            self.outcome = Outcome::Ok(None);
+        }
+    }
 }
 
 impl Subject {

@@ -156,15 +156,18 @@ impl Recorder {
     pub(super) fn record(
         &self,
         client: (&Caller, Option<SocketAddr>),
-        description: Description,
+        mut description: Description,
         weight: u32,
     ) {
-        let Description { subject, outcome, bytes, took_us, .. } = &description;
-        if outcome.is_redirect() {
+        if description.outcome.is_redirect() {
             return;
         }
         let (identity, now, weight) =
             (self.identity(client), self.started.elapsed(), weight.into());
+        // The audit log keeps the key of a probe, because a client can store a value there.
+        self.audit.get().into_iter().for_each(|audit| audit.add(&identity, &description));
+        description.recognize_probe();
+        let Description { subject, outcome, bytes, took_us, .. } = &description;
         let first_key = subject.keys.first().map_or(&[][..], |(_, keys)| keys.lowest());
         let key = RowKey {
             operation: Some(subject.operation),
@@ -189,7 +192,6 @@ impl Recorder {
         if *took_us >= self.slow_us && subject.request_type != RequestType::Admin {
             self.on_slow(&identity, &description, now);
         }
-        self.audit.get().into_iter().for_each(|audit| audit.add(&identity, &description));
     }
 
     fn on_slow(&self, (user, address): &Identity, description: &Description, now: Duration) {
