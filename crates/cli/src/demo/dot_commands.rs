@@ -14,10 +14,10 @@ use crate::exit::Exit;
 use crate::failure::Failure;
 use crate::shell::{self, DotCommands, Flow};
 
-pub(super) const NAMES: [&str; 20] = [
+pub(super) const NAMES: [&str; 21] = [
     ".clock", ".cut", ".elect", ".freeze", ".heal", ".help", ".kill", ".lead", ".log", ".on",
-    ".pause", ".quit", ".restart", ".resume", ".slow", ".start", ".status", ".step", ".stop",
-    ".timeout",
+    ".pause", ".quit", ".reset", ".restart", ".resume", ".slow", ".start", ".status", ".step",
+    ".stop", ".timeout",
 ];
 
 const HELP: &str = "\
@@ -50,7 +50,8 @@ One step at a time:
   .step [N]         freeze, and deliver the messages in flight; without any,
                     let time pass until the next heartbeat or election timeout
   .elect ID         freeze, let a server time out, and step until it has won
-Exit:
+Start over or exit:
+  .reset            end all faults, and make s1 the leader; the data stays
   .quit             exit the demo (or press Enter twice)
 ID is s1, s2, ... or `leader` for the leader that has a majority. Commands that
 kill, stop, start, pause or resume take several: .pause s2 s3

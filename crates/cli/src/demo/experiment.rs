@@ -12,6 +12,7 @@ pub(super) enum Experiment {
     /// The sides of a partition. The servers that are not named form another side.
     Cut(Vec<Vec<String>>),
     Heal,
+    Reset,
     Slow(Switch),
     /// Without names, it applies to all servers.
     Clock(Switch, Vec<String>),
@@ -49,6 +50,7 @@ impl Experiment {
             ([_, names @ ..], Some(action)) => Experiment::Servers(action, owned(names)),
             ([".cut", sides @ ..], _) => Experiment::Cut(parse_sides(&sides.join(" "))?),
             ([".heal"], _) => Experiment::Heal,
+            ([".reset"], _) => Experiment::Reset,
             ([".slow"] | [".slow", "on"], _) => Experiment::Slow(Switch::On),
             ([".slow", "off"], _) => Experiment::Slow(Switch::Off),
             ([".slow", ..], _) => return Err(Failure::usage("use `.slow on` or `.slow off`")),

@@ -97,6 +97,7 @@ impl DemoCluster {
                     false => format!("{healed}; {}", self.wait_for_catch_up().await?),
                 })
             }
+            Experiment::Reset => self.reset().await,
             Experiment::Slow(switch) => {
                 let is_slow = switch == Switch::On;
                 let text = self.note(format!("slow motion {}", if is_slow { "on" } else { "off" }));
@@ -122,6 +123,31 @@ impl DemoCluster {
             Experiment::TimeOut(names) => self.time_out(&self.resolve_all(&names).await?).await,
             Experiment::Elect(name) => self.elect(&self.resolve(&name).await?.id).await,
         }
+    }
+
+    /// Ends all faults and makes s1 the leader, so that a chapter of the tutorial can begin in any
+    /// state of the demo.
+    async fn reset(&self) -> Result<String, Failure> {
+        let text = self.note("all faults ended".to_owned());
+        self.change(|faults| {
+            (faults.sides, faults.stopped_clocks, faults.is_slow) = Default::default();
+        })
+        .await;
+        for server in &self.layout.servers {
+            let action = match self.faults().state(&server.id) {
+                State::Running => continue,
+                State::Paused => Action::Resume,
+                State::Stopped => Action::Start,
+            };
+            self.act(action, server).await?;
+        }
+        if self.faults().is_frozen {
+            self.set_frozen(Switch::Off).await;
+        }
+        // A deposed leader must have stepped down before the leadership is transferred.
+        self.wait_for_catch_up().await?;
+        self.make_leader("s1").await?;
+        Ok(format!("{text}; {}", self.wait_for_catch_up().await?))
     }
 
     /// Returns the server that a name stands for.
