@@ -34,6 +34,31 @@ test("the demo's page", async (t) => {
   }
 });
 
+test("a chapter of the tutorial works in whatever state it finds the demo", async (t) => {
+  const demo = await startDemo(t);
+  const view = new ClusterView(await openPage(t, demo.url));
+  await view.healthy();
+  const menu = view.tutorial.getByLabel("Chapter");
+  await menu.getByRole("option").nth(10).waitFor({ state: "attached" });
+  for (const title of await menu.getByRole("option").allTextContents()) {
+    await menu.selectOption(title);
+    assert.equal(await view.tutorial.locator(".step code").first().textContent(), ".reset", title);
+  }
+  const { height } = await view.tutorial.getByRole("group", { name: "Text" }).boundingBox();
+  assert.ok(height > 500, `the text is ${height} pixels high`);
+
+  for (const line of [".lead s2", ".slow", ".freeze", ".cut s2", ".pause s3", ".kill s1"]) {
+    demo.type(line);
+  }
+  await view.server("s1").getByText("killed").waitFor();
+  const reads = await view.runChapter("check before it reads", ".on s1 get door --stale");
+  assert.deepEqual(reads.slice(-2), ["door set to locked", "open"]);
+  await view.server("s1").getByText("deposed leader").waitFor();
+
+  const [reset] = await view.runChapter("The leader crashes", ".reset");
+  assert.match(reset, /all servers have caught up with the leader s1$/);
+});
+
 test("four servers fit on a laptop's screen", async (t) => {
   const demo = await startDemo(t, "--nodes", "4");
   const view = new ClusterView(await openPage(t, demo.url));
