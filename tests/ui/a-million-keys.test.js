@@ -52,7 +52,7 @@ test("a million keys can be browsed", async (t) => {
   await load(cluster);
   assert.equal((await (await fetch(`${cluster.url}v1/status`)).json()).keys, KEYS);
 
-  const { page, rows, value, history, open, field, button } = await openKeys(t, cluster);
+  const { page, rows, value, history, open, field, button, sees } = await openKeys(t, cluster);
   const sizes = [];
   page.on("response", (response) => sizes.push(Number(response.headers()["content-length"] ?? 0)));
   const shows = async (names) => {
@@ -70,6 +70,12 @@ test("a million keys can be browsed", async (t) => {
   await shows(pageOf((row) => number(row, 6)));
   await field("Prefix").fill("f/4999");
   await shows(pageOf((row) => number(499_900 + row, 6)));
+
+  await field("Prefix").fill("");
+  await field("Search").fill("999/99");
+  await shows(pageOf((row) => `n/999/${990 + row}`).slice(0, 10));
+  await sees("A search of this many keys does not follow changes.");
+  await field("Search").fill("");
 
   await field("Prefix").fill("n/");
   await shows(pageOf((row) => `${500 + row}/`));

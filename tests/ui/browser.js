@@ -23,7 +23,7 @@ export function launchBrowser() {
 
 /**
  * Opens `url` in a new browser context with Playwright's `options`. `problems` collects uncaught
- * exceptions, console errors, CSP violations, dialogs and requests to other origins.
+ * exceptions, console errors, CSP violations, unexpected dialogs and requests to other origins.
  */
 export async function openWatchedPage(browser, url, options = {}) {
   const context = await browser.newContext({ viewport: { width: 1280, height: 800 }, ...options });
@@ -40,6 +40,8 @@ export async function openWatchedPage(browser, url, options = {}) {
     problems.push(`console: ${message.text()} (${message.location().url})`);
   });
   page.on("dialog", (dialog) => {
+    // Another listener means that the test expects the dialog.
+    if (page.listenerCount("dialog") > 1) return;
     problems.push(`dialog: ${dialog.type()} ${dialog.message()}`);
     dialog.dismiss().catch(() => {});
   });
@@ -53,6 +55,6 @@ export async function openWatchedPage(browser, url, options = {}) {
 
 /** Chromium logs each failed request, although the page expects and handles those of the API. */
 function isFailedApiRequest(message) {
-  const isApi = /^https?:\/\/[^/]+\/(v1|v3|demo)\//.test(message.location().url);
+  const isApi = /(?<!\/ui)\/(v1|v3|demo)\//.test(message.location().url);
   return isApi && message.text().startsWith("Failed to load resource");
 }

@@ -4,7 +4,7 @@ import assert from "node:assert/strict";
 import test from "node:test";
 
 import { eventually, startCluster } from "./harness.js";
-import { openKeys, putAll } from "./keys-page.js";
+import { clippedCells, openKeys, putAll } from "./keys-page.js";
 
 test("the requests of all members appear as text, in tables and in a chart", async (t) => {
   const cluster = await startCluster(t);
@@ -19,6 +19,11 @@ test("the requests of all members appear as text, in tables and in a chart", asy
   await rows("Prefixes").filter({ hasText: "app/<b>/" }).waitFor();
   await rows("Requests").filter({ hasText: /127\.[\d.]+:\d+\s*delete\s*motd\// }).waitFor();
   assert.equal(await page.locator(".clients b").count(), 0);
+
+  for (const width of [1280, 900, 390]) {
+    await page.setViewportSize({ width, height: 800 });
+    assert.deepEqual(await clippedCells(page), [], `at ${width} pixels`);
+  }
 
   const chart = page.getByRole("img", { name: /^Bytes per second/ });
   await eventually(async () => /at most [\d.]+ KiB/.test(await chart.getAttribute("aria-label")));

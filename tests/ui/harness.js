@@ -38,6 +38,13 @@ export async function openPage(t, url, options) {
   return watched.page;
 }
 
+/** Returns the dialog that `action` opens. The caller must accept or dismiss it. */
+export async function nextDialog(page, action) {
+  const dialog = page.waitForEvent("dialog");
+  await action();
+  return dialog;
+}
+
 function resourcesOf(t) {
   if (!resourcesByTest.has(t)) {
     const [pages, sandboxes] = [[], []];

@@ -14,6 +14,7 @@ export async function openKeys(t, cluster, query = "", options = {}) {
     rows,
     history: region("History").getByRole("listitem"),
     changes: region("Recent changes").getByRole("listitem"),
+    pending: region("Pending edits").getByRole("listitem"),
     value: region("Key").getByRole("group", { name: "Value", exact: true }),
     field: (name) => page.getByLabel(name, { exact: true }).and(page.locator("input, textarea")),
     button: (name) => page.getByRole("button", { name, exact: true }),
@@ -31,6 +32,33 @@ export function hasTexts(locator, expected) {
   }, `the texts of ${locator}`);
 }
 
+/** Returns the texts of the table cells that extend beyond their card or the screen. */
+export function clippedCells(page) {
+  return page.evaluate(() => {
+    const right = (element) => element.getBoundingClientRect().right;
+    const isClipped = (cell) => right(cell) > Math.min(right(cell.closest(".card")), innerWidth);
+    return [...document.querySelectorAll("th, td")].filter(isClipped).map((it) => it.textContent);
+  });
+}
+
+/**
+ * Plays a slow server: holds the write that `action` causes. `release` then passes it on, and
+ * `refuse` responds as a server without a leader does.
+ */
+export async function holdNextWrite(page, action) {
+  // The page must not give up on the write, however long the test takes on a busy machine.
+  await page.evaluate(() => {
+    const original = setTimeout;
+    globalThis.setTimeout = (callback, ms) => original(callback, ms === 15_000 ? 600_000 : ms);
+  });
+  let held;
+  await page.route("**/v1/kv/*", (route) => (held = route), { times: 1 });
+  await action();
+  await eventually(() => held, "the write");
+  const json = { error: { kind: "no_leader", message: "there is no leader" } };
+  return { release: () => held.continue(), refuse: () => held.fulfill({ status: 503, json }) };
+}
+
 /** Sets keys, which are strings or buffers, in one transaction. */
 export async function putAll(cluster, pairs) {
   const put = ([key, value]) => ({ request_put: { key: base64(key), value: base64(value) } });
@@ -45,6 +73,10 @@ export function put(cluster, key, value) {
 export async function get(cluster, key) {
   const { kvs } = await callGateway(cluster, "kv/range", { key: base64(key) });
   return kvs ? { ...kvs[0], value: Buffer.from(kvs[0].value ?? "", "base64") } : null;
+}
+
+export async function valueOf(cluster, key) {
+  return String((await get(cluster, key)).value);
 }
 
 export async function callGateway(cluster, path, message) {

@@ -38,25 +38,30 @@ test("markup in keys and values stays text", async (t) => {
   await assertIsText();
 });
 
-test("every key is reachable, and no two look alike", async (t) => {
+test("every key is reachable, and those that look alike can be told apart", async (t) => {
   const cluster = await startCluster(t);
   const keys = [
-    ["\0\n", "\\x00\\n"], [" a ", "\\x20a\\x20"], ["#?&+=%41", "#?&+=%41"], [".", "."],
-    ["..", ".."], ["\\xff", "\\\\xff"], ["a\u202eb", "a\\xe2\\x80\\xaeb"],
-    ["e\u0301", "e\\xcc\\x81"], ["\u00e9", "\u00e9"], ["\ufeffa", "\\xef\\xbb\\xbfa"],
+    ["\0\n", "\\x00\\n"], [" a ", " a "], ["#?&+=%41", "#?&+=%41"], [".", "."],
+    ["..", ".."], ["\\xff", "\\xff"], ["a\u202eb", "a<U+202E>b"],
+    ["e\u0301", "e\u0301"], ["\u00e9", "\u00e9"], ["\ufeffa", "<U+FEFF>a"],
     [Buffer.from([0xff]), "\\xff"],
   ];
   await putAll(cluster, [...keys.map(([key], index) => [key, `v${index}`]), ["/a/../b", "deep"]]);
   const { page, rows, value, open, field, button, sees } = await openKeys(t, cluster);
   const names = keys.map(([, name]) => name);
+  const keyRows = page.locator('.key-list [data-kind="key"]');
   await hasTexts(rows, names.toSpliced(5, 0, "/"));
-  for (const [index, name] of names.entries()) {
-    await open(name);
+  await hasTexts(rows.locator(".control"), ["\\x00\\n", "<U+202E>", "<U+FEFF>", "\\xff"]);
+  const exactNames = { 1: "\\x20a\\x20", 7: "e\\xcc\\x81" };
+  for (const index of names.keys()) {
+    await keyRows.nth(index).click();
     await hasTexts(value, [`v${index}`]);
+    if (exactNames[index]) await hasTexts(page.locator(".facts .mono"), [exactNames[index]]);
   }
 
-  for (const [key, name] of [keys[4], keys[10]]) {
-    await open(name);
+  for (const index of [4, 10]) {
+    const [key, name] = keys[index];
+    await keyRows.nth(index).click();
     await hasTexts(page.locator(".key-title"), [name]);
     await button("Edit").click();
     await field("Value").fill("edited");
@@ -83,7 +88,7 @@ test("a conflict shows the other value, and keeps the draft", async (t) => {
   await hasTexts(value, [""]);
   await open("a");
   await button("Save").click();
-  await sees("the key has changed since you began");
+  await sees("the key has changed since revision 2");
   await hasTexts(page.locator(".editor pre"), ["theirs"]);
   assert.equal(await field("Value").inputValue(), "mine");
   assert.equal(String((await get(cluster, "a")).value), "theirs");
@@ -167,13 +172,13 @@ test("a write without a response is reported as unknown, and is applied once", a
 
   await button("Cancel").click();
   await hasTexts(value, ["2"]);
+  await button("Delete").click();
   for (const [status, json, text] of [
     [503, noLeader, "Not deleted: no leader."],
     [502, { error: "bad gateway" }, /^The outcome is unknown/],
     [503, noLeader, "The retry failed: no leader. The outcome is unknown"],
   ]) {
     await respondOnce(status, json);
-    await button("Delete").click();
     await button("Delete key").click();
     await sees(text);
   }
@@ -195,8 +200,7 @@ test("a delete needs confirmation, and spares a key that has changed", async (t)
   await sees("Not deleted");
   assert.ok(await get(cluster, "a"));
 
-  await button("Delete").click();
-  await button("Delete key").click();
+  await button("Delete revision 3").click();
   await sees("This key does not exist.");
   await hasTexts(rows, []);
   assert.equal(await get(cluster, "a"), null);

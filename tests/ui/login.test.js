@@ -3,7 +3,7 @@
 import assert from "node:assert/strict";
 import test from "node:test";
 
-import { startCluster } from "./harness.js";
+import { nextDialog, startCluster } from "./harness.js";
 import { hasTexts, openKeys, putAll } from "./keys-page.js";
 
 const PASSWORD = "correct-horse";
@@ -56,6 +56,11 @@ test("a read-only user can neither edit nor see other keys", async (t) => {
   await open("r1 … r3");
   await hasTexts(rows, ["r1", "r2/"]);
   await page.getByRole("link", { name: "All keys" }).click();
+  await keys.field("Search").fill("r");
+  await hasTexts(rows, ["app/port", "r1", "r2/a"]);
+  await keys.field("Search").fill("secret");
+  await sees("No keys that you can read match.");
+  await keys.field("Search").fill("");
   await open("app/");
   await open("port");
   await seesState("Live");
@@ -94,6 +99,25 @@ test("a read-only user can neither edit nor see other keys", async (t) => {
   assert.doesNotMatch(await page.content(), /hello/);
 });
 
+test("a restricted user is offered only the views that work", async (t) => {
+  const cluster = await startWithAuth(t, ["read --prefix app/", "read motd"]);
+  const keys = await openKeys(t, cluster);
+  const { page, sees } = keys;
+  const views = page.getByRole("navigation", { name: "Views" }).getByRole("link");
+  await logIn(keys, "ana");
+  await hasTexts(views, ["Cluster", "Keys", "Usage"]);
+  await views.last().click();
+  await sees("Choose one of yours");
+  await page.getByRole("link", { name: "app/" }).click();
+  await page.getByRole("rowheader", { name: "app/port" }).waitFor();
+  await page.goto(`${cluster.url}#/clients`);
+  await sees("This view needs the role root.");
+
+  await cluster.kvctl(...AS_ROOT, "role", "revoke-permission", "team", "--prefix", "app/");
+  await page.reload();
+  await hasTexts(views, ["Cluster", "Keys"]);
+});
+
 test("an ended login keeps an unsaved edit, but only for the same user", async (t) => {
   const cluster = await startWithAuth(t, ["readwrite --prefix app/"]);
   const keys = await openKeys(t, cluster, "prefix=app/&key=app/port");
@@ -114,6 +138,7 @@ test("an ended login keeps an unsaved edit, but only for the same user", async (
   await button("Edit").click();
   await field("Value").fill("private");
   await endLogin();
+  await sees("A login as another user discards your unsaved edits.");
   await Promise.all([page.waitForEvent("load"), logIn(keys, "root")]);
   await keys.open("app/");
   await keys.open("port");
@@ -123,7 +148,11 @@ test("an ended login keeps an unsaved edit, but only for the same user", async (
   const [own] = await page.evaluate(() => Object.values(sessionStorage));
   const body = JSON.stringify({ name: "root", password: PASSWORD });
   const other = await fetch(`${cluster.url}v3/auth/authenticate`, { method: "POST", body });
-  await button("Log out").click();
+  await field("Value").fill("discarded");
+  const leave = () => button("Log out").evaluate((it) => void setTimeout(() => it.click()));
+  await (await nextDialog(page, leave)).dismiss();
+  assert.equal(await field("Value").inputValue(), "discarded");
+  await (await nextDialog(page, leave)).accept();
   await sees("This cluster requires a login.");
   const statusWith = async (Authorization) =>
     (await fetch(`${cluster.url}v1/kv`, { headers: { Authorization } })).status;

@@ -1,10 +1,10 @@
 // Starts real kvctl processes for the browser. Each cluster has a loopback address and a directory
 // of its own, so that any number of them can run at once.
 
-import { execFile, spawn } from "node:child_process";
+import { execFile, execFileSync, spawn } from "node:child_process";
 import { randomInt } from "node:crypto";
 import { once } from "node:events";
-import { mkdtempSync, rmSync, writeFileSync } from "node:fs";
+import { appendFileSync, mkdtempSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
@@ -41,7 +41,7 @@ export async function eventually(check, what = String(check)) {
 }
 
 /** An address, a directory and the processes that use them. */
-class Sandbox {
+export class Sandbox {
   host = `127.${randomInt(100, 200)}.${randomInt(256)}.${randomInt(1, 255)}`;
   directory = mkdtempSync(join(tmpdir(), "kvctl-ui-"));
   /** The running processes by name. */
@@ -53,10 +53,10 @@ class Sandbox {
     sandboxes.add(this);
   }
 
-  spawn(name, args) {
-    const env = { ...environment, TMPDIR: this.directory };
+  spawn(name, args, executable = program, variables = {}) {
+    const env = { ...environment, TMPDIR: this.directory, ...variables };
     // A process group of its own lets `kill` reach the servers of a demo too.
-    const child = spawn(program, args, { cwd: this.directory, env, detached: true });
+    const child = spawn(executable, args, { cwd: this.directory, env, detached: true });
     for (const stream of [child.stdout, child.stderr]) {
       stream.setEncoding("utf8").on("data", (text) => {
         this.output = (this.output + text).slice(-LOG_CHARACTERS_MAX);
@@ -71,8 +71,12 @@ class Sandbox {
   async waitUntilReady(isReady) {
     const count = this.processes.size;
     const hasFailed = () => this.processes.size < count;
-    await eventually(() => hasFailed() || isReady(), "kvctl to start");
-    if (hasFailed()) throw new Error(`kvctl has exited:\n${this.output}`);
+    await eventually(() => hasFailed() || isReady(), "the processes to start");
+    if (hasFailed()) throw new Error(`a process has exited:\n${this.output}`);
+  }
+
+  signal(name, signal) {
+    this.processes.get(name).kill(signal);
   }
 
   async kill(name) {
@@ -96,17 +100,26 @@ class Sandbox {
 
 /** Servers named s1, s2 and so on. `url` is the page of s1, and `urls` has all pages by ID. */
 export class Cluster extends Sandbox {
-  /** `config` continues the table `[raft]` of the configuration, and may begin other tables. */
-  constructor({ servers = 1, fsync = "unsafe-never", config = "" } = {}) {
+  /**
+   * `config` continues the table `[raft]` of the configuration, and may begin other tables. With
+   * `tls`, clients need a certificate, and `certs/` has the CA.
+   */
+  constructor({ servers = 1, fsync = "unsafe-never", config = "", tls = false } = {}) {
     super();
+    this.tls = tls;
     this.ids = Array.from({ length: servers }, (_, index) => `s${index + 1}`);
     const http = (index) => `${this.host}:${12379 + index}`;
-    this.urls = Object.fromEntries(this.ids.map((id, index) => [id, `http://${http(index)}/`]));
+    const url = (index) => `${tls ? "https" : "http"}://${http(index)}/`;
+    this.urls = Object.fromEntries(this.ids.map((id, index) => [id, url(index)]));
     this.url = this.urls.s1;
     const tables = this.ids.map((id, index) =>
       `[[server]]\nid = "${id}"\naddr = "${this.host}:${10001 + index}"\nhttp = "${http(index)}"`);
     const lines = ['cluster = "test"', ...tables, "[raft]", `fsync = "${fsync}"`, config];
-    writeFileSync(join(this.directory, "kv.toml"), lines.join("\n"));
+    const path = join(this.directory, "kv.toml");
+    writeFileSync(path, `${lines.join("\n")}\n`);
+    if (!tls) return;
+    const options = { cwd: this.directory, env: environment, stdio: "pipe" };
+    appendFileSync(path, execFileSync(program, ["cert", "init"], options));
   }
 
   /** Starts the given servers, or all, and waits until they serve reads. */
@@ -115,6 +128,7 @@ export class Cluster extends Sandbox {
     for (const id of starting) this.spawn(id, ["serve", "--id", id]);
     // The history needs a feature level that a new cluster reaches just after its first election.
     const serves = async (id) => {
+      if (this.tls) return this.kvctl("history", "key").then(() => true);
       const response = await fetch(`${this.urls[id]}v1/history?key=-&limit=1`);
       await response.arrayBuffer();
       return response.ok || response.status === 401;

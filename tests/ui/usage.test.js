@@ -4,7 +4,7 @@ import assert from "node:assert/strict";
 import test from "node:test";
 
 import { startCluster } from "./harness.js";
-import { openKeys, putAll } from "./keys-page.js";
+import { clippedCells, openKeys, putAll } from "./keys-page.js";
 
 test("the largest prefixes lead to their parts and to a key", async (t) => {
   const cluster = await startCluster(t);
@@ -26,6 +26,10 @@ test("the largest prefixes lead to their parts and to a key", async (t) => {
     "app/port | 1 | 12 bytes | 10 bytes | 1 %",
     "motd | 1 | 6 bytes | 0 bytes | 0 %",
   ]);
+  await page.setViewportSize({ width: 390, height: 800 });
+  assert.deepEqual(await clippedCells(page), []);
+  const { height } = await link("app/<b>/").boundingBox();
+  assert.ok(height < 25, "the name is on one line");
   await link("app/<b>/").click();
   assert.equal((await rowsAfter("app/<b>/big")).length, 2);
   await link("Up").click();

@@ -10,6 +10,9 @@ const TIMEOUT_MS = 15_000;
 /** The server sends a keep-alive about every 10 seconds. */
 const STREAM_SILENCE_MS_MAX = 30_000;
 
+/** Proxies limit a URL to a few kilobytes, and a key can be much longer. */
+const PATH_LENGTH_MAX = 2000;
+
 const TOKEN_ITEM = `kvctl-token ${location.pathname}`;
 
 /**
@@ -41,7 +44,7 @@ export class ApiError extends Error {
  * @typedef {object} Options
  * @property {string} [method]
  * @property {Record<string, string>} [headers]
- * @property {BodyInit} [body]
+ * @property {string | Uint8Array<ArrayBuffer>} [body]
  * @property {AbortSignal} [signal] The request then rejects with the signal's reason.
  * @property {number} [timeoutMs]
  */
@@ -229,13 +232,17 @@ async function exchange(path, options, sentToken) {
  * @param {Options} options
  * @param {string | null} sentToken
  */
-async function send(path, { method, headers: extra, body, signal }, sentToken) {
+async function send(path, { method = "GET", headers: extra, body, signal }, sentToken) {
   // Without this header, a 401 makes the browser show a password dialog of its own.
   const headers = new Headers({ ...extra, "X-Requested-With": "kvctl" });
   if (sentToken !== null) headers.set("Authorization", `Bearer ${sentToken}`);
+  // `v1/request` takes the URL in the body. A browser would also remove the keys `.` and `..`.
+  const [url, init] = path.length > PATH_LENGTH_MAX || /^v1\/kv\/(%2E){1,2}(\?|$)/.test(path)
+    ? ["v1/request", { method: "POST", body: new Blob([`${method} /${path}\n`, body ?? ""]) }]
+    : [path, { method, body }];
   // A client certificate is sent only with `credentials`.
-  const init = { method, headers, body, signal };
-  const response = await fetch(path, { ...init, credentials: "same-origin", cache: "no-store" });
+  const response =
+    await fetch(url, { ...init, headers, signal, credentials: "same-origin", cache: "no-store" });
   setConnected(true);
   if (!response.ok) throw errorFrom(response.status, await response.text());
   return response;

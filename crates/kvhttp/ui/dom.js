@@ -104,13 +104,13 @@ function syncChildren(parent, children) {
  * long as it is in the list.
  * @template Item
  * @param {Element} parent
- * @param {(item: Item) => string | number} keyOf
+ * @param {(item: Item) => unknown} keyOf
  * @param {(item: Item) => {element: Element, update?: (item: Item) => void}} create
  * @param {Element[]} [leading] Elements that always precede the items, such as a header.
  * @returns {(items: Item[]) => void}
  */
 export function keyedList(parent, keyOf, create, leading = []) {
-  /** @type {Map<string | number, ReturnType<typeof create>>} */
+  /** @type {Map<unknown, ReturnType<typeof create>>} */
   let views = new Map();
   return (items) => {
     const previous = views;

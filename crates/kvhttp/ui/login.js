@@ -2,10 +2,10 @@
 // without unmounting it, so an unsaved edit survives an expired login. A change of user reloads
 // the page, which leaves nothing of the previous user's data in the document or in memory.
 
-import {
-  ApiError, apiEvents, hasToken, logIn, logOut, requestJson, resumeRequests, storage,
-} from "./api.js";
+import { ApiError, apiEvents, hasToken, logIn, logOut, resumeRequests, storage } from "./api.js";
 import { el } from "./dom.js";
+import { edits, hasUnsavedWork } from "./keys/edit.js";
+import { readUser } from "./user.js";
 
 const RETRY_MS = 2000;
 
@@ -31,7 +31,7 @@ export function mountAccount(slot, content) {
 
   async function showUser() {
     // The view reports the cause of a failure, such as a missing leader.
-    const user = await requestJson("v1/user").catch(() => null);
+    const user = await readUser().catch(() => null);
     if (!user) return void setTimeout(showUser, RETRY_MS);
     userName = user.name;
     const name = el("bdi", { class: "account-name", title: user.name }, user.name);
@@ -85,12 +85,15 @@ export function mountAccount(slot, content) {
 }
 
 async function leave() {
+  if (hasUnsavedWork() && !confirm("Log out, and discard your unsaved edits?")) return;
   document.body.hidden = true;
   await logOut().catch((error) => storage()?.setItem(FAILURE_ITEM, error.message));
   startOver();
 }
 
 function startOver() {
+  // The user has been warned, and a cancelled reload would leave an empty page.
+  edits.clear();
   // The hash can name the previous user's keys.
   history.replaceState(null, "", location.hash.split("?")[0] || location.pathname);
   document.body.replaceChildren();
@@ -140,6 +143,8 @@ function loginForm(reason, lastName, onLogin, onCancel) {
     el("form", { class: "card card-body stack", "aria-label": "Log in", onsubmit },
       el("h1", {}, "Log in"),
       el("p", { class: "muted" }, reason),
+      hasUnsavedWork() && lastName !== "" &&
+        el("p", { class: "notice warn" }, "A login as another user discards your unsaved edits."),
       !isSecureContext &&
         el("p", { class: "notice warn" }, "Without TLS, the password is sent unencrypted."),
       el("label", { class: "field" }, "User name", name),

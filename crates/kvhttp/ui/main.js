@@ -5,10 +5,12 @@ import { apiEvents, isConnected, requestJson, sleep } from "./api.js";
 import * as clients from "./clients/view.js";
 import * as cluster from "./cluster/view.js";
 import { setAttributes, setText } from "./dom.js";
+import { pendingEdits } from "./keys/pending.js";
 import * as keys from "./keys/view.js";
 import { mountAccount } from "./login.js";
 import { themeSwitch } from "./theme.js";
 import * as usage from "./usage/view.js";
+import { knownUser, userEvents } from "./user.js";
 
 const RECONNECT_MS = 1000;
 
@@ -18,6 +20,7 @@ const RECONNECT_MS = 1000;
  * @property {string} hash
  * @property {string} title
  * @property {(root: HTMLElement, signal: AbortSignal) => unknown} mount
+ * @property {(user: import("./user.js").User) => boolean} [isFor] Who can use it, if not everyone.
  */
 
 /** @type {View} */
@@ -25,9 +28,11 @@ const CLUSTER = { hash: "#/cluster", title: "Cluster", mount: cluster.mount };
 /** @type {View} */
 const KEYS = { hash: "#/keys", title: "Keys", mount: keys.mount };
 /** @type {View} */
-const USAGE = { hash: "#/usage", title: "Usage", mount: usage.mount };
+const USAGE = { hash: "#/usage", title: "Usage", mount: usage.mount, isFor: usage.isFor };
 /** @type {View} */
-const CLIENTS = { hash: "#/clients", title: "Clients", mount: clients.mount };
+const CLIENTS = { hash: "#/clients", title: "Clients", mount: clients.mount, isFor: clients.isFor };
+
+const VIEWS = [CLUSTER, KEYS, USAGE, CLIENTS];
 
 const root = byId("view");
 const page = new AbortController();
@@ -45,16 +50,23 @@ function byId(id) {
 /** A view follows the part of the hash after `?` by itself. */
 function route() {
   const [name] = location.hash.split("?");
-  const view = [KEYS, USAGE, CLIENTS].find(({ hash }) => hash === name) ?? CLUSTER;
+  const view = VIEWS.find(({ hash }) => hash === name) ?? CLUSTER;
   if (view === current?.view) return;
   current?.mounted.abort();
   current = { view, mounted: new AbortController() };
-  for (const link of document.querySelectorAll(".top nav a")) {
-    setAttributes(link, { "aria-current": link.getAttribute("href") === view.hash && "page" });
-  }
+  showLinks();
   showTitle();
   root.replaceChildren();
   view.mount(root, current.mounted.signal);
+}
+
+function showLinks() {
+  const user = knownUser();
+  for (const view of VIEWS) {
+    const link = /** @type {Element} */ (document.querySelector(`.top nav a[href="${view.hash}"]`));
+    const hidden = user !== null && view.isFor?.(user) === false;
+    setAttributes(link, { hidden, "aria-current": view === current?.view && "page" });
+  }
 }
 
 function showTitle() {
@@ -88,6 +100,8 @@ function showConnection() {
 const account = byId("account");
 account.after(themeSwitch());
 mountAccount(account, root);
+root.after(pendingEdits());
+userEvents.addEventListener("change", showLinks);
 byId("skip").addEventListener("click", () => root.focus());
 apiEvents.addEventListener("connection", showConnection);
 addEventListener("hashchange", route);

@@ -91,7 +91,7 @@ const TABLES = [
 /** Returns the cards, and a function that fills them from a response. */
 export function createTables() {
   const parts = TABLES.map(({ list, title, columns, isWide }) => {
-    const body = el("div", { class: "clients-scroll", tabindex: 0, role: "group" });
+    const body = el("div", { role: "group" });
     body.ariaLabel = title;
     const head = el("div", { class: "card-head" }, el("h2", {}, title));
     const card = el("section", { class: isWide ? "card wide" : "card" }, head, body);
@@ -115,8 +115,9 @@ function table(rows, columns) {
   const heading = (/** @type {Column} */ [name, , isNumber]) =>
     el("th", { scope: "col", class: isNumber ? "number" : false }, name);
   const cells = (/** @type {Row} */ row) =>
-    columns.map(([, text, isNumber]) =>
-      el("td", { class: isNumber ? "number" : "mono" }, text(row) ?? "–"));
+    columns.map(([name, text, isNumber]) =>
+      el("td", { class: isNumber ? "number" : "mono", "data-title": name },
+        el("bdi", { dir: "ltr" }, text(row) ?? "–")));
   return el("table", {},
     el("thead", {}, el("tr", {}, ...columns.map(heading))),
     el("tbody", {}, ...rows.map((row) => el("tr", {}, ...cells(row)))),

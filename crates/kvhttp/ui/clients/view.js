@@ -9,7 +9,14 @@ import { createTables, showRate } from "./tables.js";
 const POLL_MS = 2000;
 const TIMEOUT_MS = 5000;
 
+const DENIED = "This view needs the role root. Log in as a user who has it.";
+
 /** @typedef {{id: string, responds: boolean, queued_writes: number | null}} Member */
+
+/** @param {import("../user.js").User} user */
+export function isFor(user) {
+  return user.root;
+}
 
 /**
  * @param {HTMLElement} root
@@ -43,10 +50,14 @@ export async function mount(root, signal) {
     } catch (error) {
       if (signal.aborted) return;
       if (!(error instanceof ApiError)) reportError(error);
-      setText(status, `The request failed: ${error instanceof Error ? error.message : error}.`);
       setAttributes(body, { "data-outdated": true });
-      // Each denial is a line in the audit log.
-      if (error instanceof ApiError && error.status === 403) return;
+      // Each denial is a line in the audit log, so it is not retried.
+      if (error instanceof ApiError && error.kind === "permission_denied") {
+        period.hidden = true;
+        return setText(status, DENIED);
+      }
+      const cause = error instanceof Error ? error.message : error;
+      setText(status, `Could not load: ${cause}. Retrying.`);
     }
     await sleep(POLL_MS, AbortSignal.any([signal, pause.signal]));
   }

@@ -38,7 +38,7 @@ export function intersect(a, b) {
 }
 
 export class Access {
-  /** @param {{root: boolean, permissions: Record<string, any>[]}} user From `GET /v1/user`. */
+  /** @param {import("../user.js").User} user */
   constructor(user) {
     /** @param {string} excluded */
     const ranges = (excluded) => user.root
@@ -69,10 +69,18 @@ export class Access {
   }
 
   /**
-   * The readable parts of a range, without those that lie within another one.
+   * The readable parts of a range, in order and without overlaps.
    * @param {Range} range
    */
   readablePartsOf(range) {
+    return overlaps(this.readable, range);
+  }
+
+  /**
+   * The readable parts of a range as they were granted, without those that lie within another one.
+   * @param {Range} range
+   */
+  grantsIn(range) {
     let end = "";
     return overlaps(this.grants, range).sort(compare).filter((part) => {
       if (part.end <= end) return false;

@@ -9,15 +9,25 @@
 
 const UTF8 = new TextDecoder("utf-8", { fatal: true, ignoreBOM: true });
 
-/** What may be one UTF-8 sequence, or else one byte. */
+/** What may be one UTF-8 sequence of several bytes, or else one byte that is not ASCII. */
 const SEQUENCE =
-  /[\xc2-\xdf][\x80-\xbf]|[\xe0-\xef][\x80-\xbf]{2}|[\xf0-\xf4][\x80-\xbf]{3}|[^]/g;
+  /[\xc2-\xdf][\x80-\xbf]|[\xe0-\xef][\x80-\xbf]{2}|[\xf0-\xf4][\x80-\xbf]{3}|[\x80-\xff]/g;
 
-/** Characters that are invisible, look like a space, or reorder the text around them. */
-const MISLEADING = /[\p{C}\p{Z}\p{Default_Ignorable_Code_Point}\u2800\ufffd]/u;
+/** `toLenientText` adds this to an invalid byte, which gives a lone surrogate. */
+const INVALID_BYTE_BASE = 0xdc00;
+
+/**
+ * A character class for invalid bytes and control characters, including the byte order mark and
+ * those that change the direction of the text after them. Joiners and the marks U+200E and U+200F
+ * are an ordinary part of emoji, Persian and Hebrew.
+ */
+export const CONTROLS = "[\\p{Cc}\\p{Cs}\\u2028-\\u202e\\u2066-\\u2069\\ufeff]";
+
+const ESCAPED_IN_KEY = new RegExp(`${CONTROLS}|\\\\(?=x[\\da-fA-F]{2})`, "gu");
+const ESCAPED_IN_VALUE = new RegExp(`(?![\\n\\t])${CONTROLS}|\\\\`, "gu");
 
 /** @type {Record<string, string>} */
-const ESCAPES = { "\\": "\\\\", "\n": "\\n", "\r": "\\r", "\t": "\\t", " ": " " };
+const ESCAPES = { "\\": "\\\\", "\r": "\\r" };
 
 /** @type {Record<string, string>} */
 const ESCAPED = { "\\": "\\", n: "\n", r: "\r", t: "\t" };
@@ -48,6 +58,27 @@ export function toText(bytes) {
   } catch {
     return null;
   }
+}
+
+/**
+ * Like `toText`, but an invalid byte becomes a lone surrogate, which valid UTF-8 never yields.
+ * @param {Bytes} bytes
+ */
+export function toLenientText(bytes) {
+  const invalid = (/** @type {Bytes} */ sequence) =>
+    String.fromCharCode(...[...sequence].map((it) => INVALID_BYTE_BASE + it.charCodeAt(0)));
+  return toText(bytes) ?? bytes.replace(SEQUENCE, (sequence) =>
+    (sequence.length > 1 ? toText(sequence) : null) ?? invalid(sequence));
+}
+
+/**
+ * The first `bytesMax` bytes, and the rest of a character that begins among them.
+ * @param {Bytes} bytes
+ * @param {number} bytesMax
+ */
+export function cut(bytes, bytesMax) {
+  const rest = bytes.slice(bytesMax, bytesMax + 3).match(/^[\x80-\xbf]*/)?.[0] ?? "";
+  return bytes.slice(0, bytesMax) + rest;
 }
 
 /** @param {Bytes} bytes */
@@ -89,23 +120,27 @@ export function toHexPair(byte) {
 }
 
 /**
- * Shows a key on one line, with `\xNN` for each byte that could be missed or misread. `parse`
- * reverses this.
- * @param {Bytes} bytes
+ * The text of a field for a key. `\xNN` is its only escape, so other backslashes stay as they are.
+ * @param {Bytes} key
  */
-export function showKey(bytes) {
-  let text = escapeSequences(bytes, "");
-  // A letter with a combining accent looks the same as the composed letter, which is another key.
-  if (text !== text.normalize()) text = text.replace(/[^ -~]/gu, (it) => hexEscapes(fromText(it)));
-  return text.replace(/^ | $/g, hexEscapes);
+export function keyToField(key) {
+  return toLenientText(key).replace(ESCAPED_IN_KEY, escapeBytes);
 }
 
 /**
- * Like `showKey`, but keeps line breaks and tabs.
- * @param {Bytes} bytes
+ * @param {string} text
+ * @returns {Bytes}
  */
-export function showEscaped(bytes) {
-  return escapeSequences(bytes, "\n\t");
+export function keyFromField(text) {
+  return fromText(text).replace(/\\x([\da-fA-F]{2})/g, (_, pair) => fromHexPair(pair));
+}
+
+/**
+ * The text of a value for editing with escapes. It keeps line breaks and tabs.
+ * @param {Bytes} value
+ */
+export function escapeValue(value) {
+  return toLenientText(value).replace(ESCAPED_IN_VALUE, (it) => ESCAPES[it] ?? escapeBytes(it));
 }
 
 /**
@@ -113,7 +148,7 @@ export function showEscaped(bytes) {
  * @param {string} text
  * @returns {Bytes}
  */
-export function parse(text) {
+export function unescapeValue(text) {
   return fromText(text).replace(/\\(?:x([\da-fA-F]{2})|([\\nrt]))?/g, (_, pair, letter) => {
     if (pair) return fromHexPair(pair);
     if (letter) return ESCAPED[letter];
@@ -122,21 +157,13 @@ export function parse(text) {
 }
 
 /**
- * @param {Bytes} bytes
- * @param {string} kept Characters that are not escaped.
+ * Returns `\xNN` for each byte of a character.
+ * @param {string} character From `toLenientText`.
  */
-function escapeSequences(bytes, kept) {
-  return bytes.replace(SEQUENCE, (sequence) => {
-    if (kept.includes(sequence)) return sequence;
-    if (sequence.length === 1 && sequence >= "\x80") return hexEscapes(sequence);
-    const character = sequence.length === 1 ? sequence : toText(sequence);
-    if (character === null) return hexEscapes(sequence);
-    return ESCAPES[character] ?? (MISLEADING.test(character) ? hexEscapes(sequence) : character);
-  });
-}
-
-/** @param {Bytes} bytes */
-function hexEscapes(bytes) {
+export function escapeBytes(character) {
+  const bytes = /\p{Cs}/u.test(character)
+    ? String.fromCharCode(character.charCodeAt(0) - INVALID_BYTE_BASE)
+    : fromText(character);
   return bytes.replace(/[^]/g, (byte) => `\\x${toHexPair(byte)}`);
 }
 

@@ -1,11 +1,10 @@
 // The latest changes that the watch has reported, and whether the view is live.
 
 import { el, setAttributes, setText } from "../dom.js";
-import { showKey } from "./bytes.js";
-import { preview } from "./format.js";
 import { changeBadge } from "./history.js";
 import { keyHref } from "./route.js";
 import { entryFrom } from "./store.js";
+import { keyName, preview } from "./text.js";
 
 const ROWS_MAX = 12;
 
@@ -75,13 +74,12 @@ function changeRow(json) {
   const { key, value, modRevision, version } = entryFrom(JSON.parse(json));
   // The list may have moved to another page by the time that the link is used.
   const retarget = () => (link.href = keyHref(key));
-  const link = el("a", { class: "mono", href: keyHref(key), onclick: retarget },
-    el("bdi", { dir: "ltr" }, showKey(key)));
+  const link = el("a", { href: keyHref(key), onclick: retarget }, keyName(key));
   return el("li", { class: "change" },
     el("span", { class: "revision" }, `rev ${modRevision}`),
     changeBadge(version),
     link,
-    el("bdi", { class: "preview mono muted" }, preview(value)));
+    preview(value));
 }
 
 function gapRow() {

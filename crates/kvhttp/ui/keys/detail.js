@@ -3,18 +3,23 @@
 import { ApiError, apiEvents, sleep } from "../api.js";
 import { el, icon, setAttributes, setText } from "../dom.js";
 import { keyRange } from "./access.js";
-import { showKey } from "./bytes.js";
-import { Editor, drafts, failureNotice, isSmallEnoughToEdit } from "./editor.js";
+import { Edit, editEvents, editOfKey, editOfNewKey } from "./edit.js";
+import { Editor } from "./editor.js";
+import { isSmallEnoughToEdit } from "./encoding.js";
 import { showDuration } from "./format.js";
 import { HistoryView } from "./history.js";
+import { outcomeOf } from "./outcome.js";
 import { showReadError, startRefreshing } from "./refresh.js";
 import { currentRoute, folderOf, href, keyHref, scopeOf } from "./route.js";
-import { deleteKey, isOutcomeUnknown, readKey, readLease } from "./store.js";
+import { readKey, readLease } from "./store.js";
+import { exactSpelling, keyName } from "./text.js";
 import { ValueView } from "./value.js";
 
 /** @typedef {import("./bytes.js").Bytes} Bytes */
 /** @typedef {import("./store.js").Entry} Entry */
 /** @typedef {{element: HTMLElement, focus: () => void, refresh: () => void}} Panel */
+
+const TOO_LARGE = "This value is too large to edit here. Download it, and use kvctl set.";
 
 /** The holder of a lease can renew it at any time, and no watch reports that. */
 const LEASE_POLL_MS = 1000;
@@ -22,56 +27,62 @@ const LEASE_POLL_MS = 1000;
 export class KeyDetail {
   /** @type {Entry | null | undefined} Null if the key does not exist. */
   #entry = undefined;
+  /** @type {Editor | null} The form of the key's latest edit, which may have ended. */
+  #editor = null;
   /** @type {HistoryView | null} */
   #history = null;
-  /** The mod revision that a delete with an unknown outcome was for. */
-  #maybeDeleted = 0;
+  /** The revision of the user's latest write in this panel. */
+  #writtenRevision = 0;
   #lease = new AbortController();
-  #title = el("h2", { class: "key-title mono", tabindex: -1, dir: "ltr" });
-  #edit = el("button", { onclick: () => this.#openEditor()?.focus() }, "Edit");
-  #delete = el("button", { class: "danger", onclick: () => this.#confirmDelete() }, "Delete");
+  #title = el("h2", { class: "key-title", tabindex: -1 });
+  #edit = el("button", { onclick: () => this.#begin({ kind: "update", key: this.key }) }, "Edit");
+  #delete = el("button", {
+    class: "danger", onclick: () => this.#begin({ kind: "delete", key: this.key }),
+  }, "Delete");
   #controls = el("div", { class: "row", hidden: true });
   #problem = el("p", { class: "notice warn", hidden: true });
-  #outcome = el("div", { class: "outcome", role: "status" });
+  #outcome = el("p", { role: "status" });
   #missing = el("p", { class: "empty", hidden: true }, "This key does not exist.");
   #facts = { modified: el("dd"), created: el("dd"), version: el("dd"), ttl: el("dd") };
   #factList = el("dl", { class: "facts", hidden: true },
     fact("Mod revision", this.#facts.modified), fact("Create revision", this.#facts.created),
     fact("Version", this.#facts.version), fact("TTL", this.#facts.ttl));
   #value = new ValueView("Value");
-  /** Holds the editor or the confirmation of a delete. */
-  #task = el("div", { class: "task" });
+  #tooLarge = el("p", { class: "muted", hidden: true }, TOO_LARGE);
+  #form = el("div");
   element = el("div", { class: "stack" },
     el("section", { class: "card", "aria-label": "Key" },
       el("div", { class: "card-head key-head" }, this.#title, this.#controls, closeButton()),
       el("div", { class: "card-body stack" },
-        this.#problem, this.#outcome, this.#factList, this.#missing, this.#task,
-        this.#value.element)));
+        this.#problem, this.#outcome, this.#factList, this.#missing, this.#form,
+        this.#value.element, this.#tooLarge)));
 
   /**
    * @param {Bytes} key
    * @param {import("./access.js").Access} access
-   * @param {() => void} onWrite
    * @param {AbortSignal} signal
    */
-  constructor(key, access, onWrite, signal) {
+  constructor(key, access, signal) {
     this.key = key;
-    this.onWrite = onWrite;
+    this.canEdit = access.canEdit(key);
     this.signal = signal;
-    this.#title.append(showKey(key));
-    this.#value.element.hidden = true;
     this.refresh = () => {};
+    this.#title.append(keyName(key));
+    const spelling = exactSpelling(key);
+    if (spelling) this.#factList.append(fact("Exact name", el("dd", { class: "mono" }, spelling)));
+    const readOnly = el("span", { class: "badge" }, "Read-only");
+    this.#controls.append(...(this.canEdit ? [this.#edit, this.#delete] : [readOnly]));
+    signal.addEventListener("abort", () => this.#lease.abort());
+    editEvents.addEventListener("change", () => this.#onEditChange(), { signal });
+    // The user gets the text of an edit back also after losing the permission for its key.
+    const edit = editOfKey(key);
+    if (edit) this.#showEdit(edit);
+    this.#render();
     if (!access.canRead(keyRange(key))) {
-      this.#report("warn", "You do not have permission to read this key.");
+      setText(this.#problem, "You do not have permission to read this key.");
+      this.#problem.hidden = false;
       return;
     }
-    if (access.canEdit(key)) {
-      this.#controls.append(this.#edit, this.#delete);
-      if (drafts.has(key)) this.#openEditor();
-    } else {
-      this.#controls.append(el("span", { class: "badge" }, "Read-only"));
-    }
-    signal.addEventListener("abort", () => this.#lease.abort());
     // A lease cannot be read with a client certificate alone.
     const retryLease = () => this.#followLease(this.#entry?.lease ?? null);
     apiEvents.addEventListener("login", retryLease, { signal });
@@ -85,27 +96,87 @@ export class KeyDetail {
 
   async #read() {
     const previous = this.#entry;
-    const entry = (this.#entry = await readKey(this.key, previous ?? null, this.signal));
-    if (entry === previous) return;
+    const entry = await readKey(this.key, previous ?? null, this.signal);
+    // The user's own write has ended during this read, and may be newer. Another read follows.
+    if (this.#entry !== previous) return;
+    if (entry !== previous) this.#showEntry(entry);
+    const edit = this.#editor?.edit;
+    const isOutdated = edit?.state.phase === "applied" &&
+      edit.state.written.entry?.modRevision !== entry?.modRevision;
+    if (isOutdated) edit.cancel();
+    if (this.#history) return;
+    this.#history = new HistoryView(this.key, {
+      offer: (version) => this.#offerRestore(version),
+      restore: (version) => this.#begin({ kind: "restore", key: this.key, version }),
+    }, this.signal);
+    this.element.append(this.#history.element);
+  }
+
+  /** @param {Entry | null} entry */
+  #showEntry(entry) {
+    if (entry?.lease !== this.#entry?.lease) this.#followLease(entry?.lease ?? null);
+    this.#entry = entry;
     if (entry) {
       setText(this.#facts.modified, String(entry.modRevision));
       setText(this.#facts.created, String(entry.createRevision));
       setText(this.#facts.version, String(entry.version));
       this.#value.show(entry.value);
     }
-    if (entry?.lease !== previous?.lease) this.#followLease(entry?.lease ?? null);
-    this.#showParts();
-    if (this.#history) return this.#history.refresh();
-    this.#history = new HistoryView(this.key, this.signal);
-    this.element.append(this.#history.element);
+    this.#edit.disabled = entry !== null && !isSmallEnoughToEdit(entry.value);
+    this.#history?.refresh();
+    this.#render();
   }
 
-  #showParts() {
-    const [exists, task] = [Boolean(this.#entry), this.#task.firstElementChild];
-    setAttributes(this.#factList, { hidden: !exists });
-    setAttributes(this.#missing, { hidden: this.#entry !== null });
-    setAttributes(this.#controls, { hidden: !exists || task !== null });
-    setAttributes(this.#value.element, { hidden: !exists || task?.matches(".editor") });
+  /** @param {import("./edit.js").Intent} intent */
+  #begin(intent) {
+    this.#editor?.edit.cancel();
+    this.#showEdit(new Edit(intent, this.#entry ?? null));
+    this.#editor?.focus();
+  }
+
+  /** @param {Edit} edit */
+  #showEdit(edit) {
+    this.#editor = new Editor(edit);
+    this.#form.replaceChildren(this.#editor.element);
+    edit.showUntil(this.signal);
+  }
+
+  #onEditChange() {
+    const state = this.#editor?.edit.state;
+    // The result of a write is shown at once, so that the next edit is not based on the old value.
+    if (state?.phase === "applied" && state.written.revision > this.#writtenRevision) {
+      const { revision, entry } = state.written;
+      this.#writtenRevision = revision;
+      if (revision > (this.#entry?.modRevision ?? 0)) this.#showEntry(entry);
+    }
+    this.#render();
+  }
+
+  #render() {
+    const [entry, edit] = [this.#entry, this.#editor?.edit];
+    const isApplied = edit?.state.phase === "applied";
+    const hasForm = edit !== undefined && !isApplied && edit.state.phase !== "closed";
+    const showsValue = Boolean(entry) && (!hasForm || edit.intent.kind === "delete");
+    const hadFocus = this.#form.contains(document.activeElement);
+    const { tone, text } = isApplied ? outcomeOf(edit) : { tone: "", text: "" };
+    setAttributes(this.#outcome, { class: isApplied ? `notice ${tone}` : "outcome" });
+    setText(this.#outcome, text);
+    setAttributes(this.#factList, { hidden: !entry });
+    setAttributes(this.#missing, { hidden: entry !== null || hasForm });
+    setAttributes(this.#controls, { hidden: !entry || hasForm });
+    setAttributes(this.#value.element, { hidden: !showsValue });
+    setAttributes(this.#tooLarge, { hidden: !(showsValue && this.canEdit && this.#edit.disabled) });
+    setAttributes(this.#form, { hidden: !hasForm });
+    this.#history?.renderRows();
+    if (hasForm) this.#editor?.render();
+    else this.#form.replaceChildren();
+    if (hadFocus && !hasForm) this.#title.focus();
+  }
+
+  /** @param {Entry} version */
+  #offerRestore({ modRevision }) {
+    if (!this.canEdit || modRevision === this.#entry?.modRevision) return "none";
+    return this.#editor?.edit.hasWork ? "blocked" : "enabled";
   }
 
   /** @param {string | null} lease */
@@ -128,105 +199,27 @@ export class KeyDetail {
       await sleep(LEASE_POLL_MS, signal);
     }
   }
-
-  #openEditor() {
-    const base = this.#entry ?? null;
-    if (base && !isSmallEnoughToEdit(base.value)) {
-      this.#report("warn", "This value is too large to edit here. Download it, and use kvctl set.");
-      return null;
-    }
-    /** @param {Bytes | null} saved */
-    const onClose = (saved) => {
-      this.#endTask(this.#edit);
-      if (saved === null) return;
-      this.#report("ok", "Saved.");
-      this.onWrite();
-    };
-    const editor = new Editor({ key: this.key, base, onClose }, this.signal);
-    this.#startTask(editor.element);
-    return editor;
-  }
-
-  #confirmDelete() {
-    const base = this.#entry;
-    if (!base) return;
-    const dismiss = () => this.#endTask(this.#delete);
-    const onclick = async () => {
-      confirm.disabled = cancel.disabled = true;
-      await this.#deleteVersion(base);
-      this.#endTask(this.#title);
-      this.onWrite();
-    };
-    const onkeydown = (/** @type {KeyboardEvent} */ event) => {
-      if (event.key !== "Escape") return;
-      event.stopPropagation();
-      dismiss();
-    };
-    const cancel = el("button", { onclick: dismiss }, "Cancel");
-    const confirm = el("button", { class: "primary danger", onclick }, "Delete key");
-    const question = `Delete this key, which was last changed at revision ${base.modRevision}?`;
-    this.#startTask(
-      el("div", { class: "confirm", role: "alertdialog", "aria-label": question, onkeydown },
-        el("p", {}, question), el("div", { class: "actions" }, cancel, confirm)));
-    cancel.focus();
-  }
-
-  /** @param {Entry} base */
-  async #deleteVersion(base) {
-    const isRetry = this.#maybeDeleted === base.modRevision;
-    try {
-      if (await deleteKey(base)) return this.#report("ok", "Deleted.");
-      const cause = `the key has changed since revision ${base.modRevision}`;
-      this.#report("warn", isRetry
-        ? `This attempt failed: ${cause}. Your earlier attempt may have deleted it.`
-        : `Not deleted: ${cause}.`);
-    } catch (error) {
-      if (isOutcomeUnknown(error)) this.#maybeDeleted = base.modRevision;
-      const outcome = this.#maybeDeleted === base.modRevision ? "unknown" : "not-applied";
-      this.#outcome.replaceChildren(failureNotice(error, "deleted", outcome));
-    }
-  }
-
-  /** @param {HTMLElement} element */
-  #startTask(element) {
-    this.#outcome.replaceChildren();
-    this.#task.replaceChildren(element);
-    this.#showParts();
-  }
-
-  /** @param {HTMLElement} focused */
-  #endTask(focused) {
-    this.#task.replaceChildren();
-    this.#showParts();
-    (this.#entry ? focused : this.#title).focus();
-  }
-
-  /**
-   * @param {"ok" | "warn"} style
-   * @param {string} text
-   */
-  #report(style, text) {
-    this.#outcome.replaceChildren(el("p", { class: `notice ${style}` }, text));
-  }
 }
 
 /**
  * @param {Bytes} prefix
- * @param {() => void} onWrite
  * @param {AbortSignal} signal
  * @returns {Panel}
  */
-export function newKeyPanel(prefix, onWrite, signal) {
-  /** @param {Bytes | null} key */
-  const onClose = (key) => {
+export function newKeyPanel(prefix, signal) {
+  const edit = editOfNewKey(prefix) ?? new Edit({ kind: "new", prefix }, null);
+  const editor = new Editor(edit);
+  editEvents.addEventListener("change", () => {
+    const { key, state: { phase } } = edit;
+    if (phase !== "applied" && phase !== "closed") return editor.render();
     const { start, end } = scopeOf(currentRoute());
-    const isElsewhere = key !== null && (key < start || key >= end);
-    location.hash = isElsewhere ? href({ prefix: folderOf(key), key }) : keyHref(key ?? "");
-    onWrite();
-  };
-  const editor = new Editor({ key: "", base: null, prefix, onClose }, signal);
+    if (phase === "closed") location.hash = keyHref("");
+    else if (start <= key && key < end) location.hash = keyHref(key);
+    else location.hash = href({ prefix: folderOf(key), key });
+  }, { signal });
+  edit.showUntil(signal);
   const element = el("section", { class: "card", "aria-label": "New key" },
-    el("div", { class: "card-head" }, el("h2", {}, "New key")),
+    el("div", { class: "card-head key-head" }, el("h2", {}, "New key"), closeButton()),
     el("div", { class: "card-body" }, editor.element));
   return { element, focus: () => editor.focus(), refresh: () => {} };
 }

@@ -1,45 +1,21 @@
-// The form that creates or edits a key. Every save is conditional, so it never overwrites a value
-// that the user has not seen, and is safe to repeat after an unknown outcome.
+// The form of an edit. It has no state of its own: it passes the user's actions to the edit, and
+// `render` derives what it shows from the edit.
 
-import { ApiError } from "../api.js";
-import { el } from "../dom.js";
-import { InputError, fromText, parse, showEscaped, showKey } from "./bytes.js";
-import { parseTtl, plainText } from "./format.js";
-import { createKey, isOutcomeUnknown, readKey, updateKey } from "./store.js";
+import { el, setAttributes, setText } from "../dom.js";
+import { diffView } from "./diff.js";
+import { outcomeOf } from "./outcome.js";
 import { ValueView } from "./value.js";
 
-/** @typedef {import("./bytes.js").Bytes} Bytes */
-/** @typedef {import("./store.js").Entry} Entry */
+/** @import { Edit, State } from "./edit.js" */
+/** @import { Entry } from "./store.js" */
 
 /**
- * A text area turns every line ending into LF. `crlf` restores the value's own line endings, and
- * `escaped` can represent any bytes.
- * @typedef {"text" | "crlf" | "escaped"} Encoding
+ * The part of the form that depends on the kind of the edit.
+ * @typedef {object} Fields
+ * @property {HTMLElement} element
+ * @property {() => string} render Returns the label of the submit button.
+ * @property {() => void} [focus] Without it, the Cancel button gets the focus.
  */
-
-/**
- * @typedef {object} Draft
- * @property {Entry | null} base The version that a save replaces, or null to create the key.
- * @property {string} name
- * @property {string} ttl
- * @property {string} text
- * @property {Encoding} encoding
- * @property {boolean} hadBackslash Whether the text had one before the user began to type.
- * @property {boolean} [mayBeSaved] The outcome of an earlier save is unknown.
- */
-
-/** @typedef {Pick<Draft, "text" | "encoding" | "hadBackslash">} Encoded */
-
-/** A larger text area responds too slowly to typing. An escape has four characters per byte. */
-const TEXT_BYTES_MAX = 256 << 10;
-const BINARY_BYTES_MAX = TEXT_BYTES_MAX / 4;
-
-/**
- * The unsaved edits by key, and under the empty key the unsaved new key. They outlive their form,
- * so following a link loses nothing.
- * @type {Map<Bytes, Draft>}
- */
-export const drafts = new Map();
 
 /** Keeps a browser from correcting keys and values, and from sending them to a spell checker. */
 export const VERBATIM = {
@@ -53,219 +29,167 @@ const HINTS = {
 };
 
 export class Editor {
-  #isSaving = false;
-  #name = el("input", { class: "mono", required: true, ...VERBATIM });
-  #ttl = el("input", { placeholder: "Optional, such as 30s or 1h", ...VERBATIM });
-  #text = el("textarea", { rows: 10, ...VERBATIM });
-  #escapes = el("input", { type: "checkbox", onchange: () => this.#toggleEscapes() });
-  #hint = el("p", { class: "muted" });
+  /** @type {State | null} The state that `#outcome` shows. */
+  #rendered = null;
   #outcome = el("div", { class: "stack outcome", role: "alert" });
+  #cancel = el("button", { type: "button", onclick: () => this.edit.cancel() }, "Cancel");
   #submit = el("button", { class: "primary", title: "Ctrl+Enter" });
 
-  /**
-   * @param {object} options
-   * @param {Bytes} options.key Empty for a new key.
-   * @param {Entry | null} options.base
-   * @param {Bytes} [options.prefix] The beginning of a new key.
-   * @param {(saved: Bytes | null) => void} options.onClose Gets the key if it was saved.
-   * @param {AbortSignal} signal
-   */
-  constructor({ key, base, prefix = "", onClose }, signal) {
-    this.key = key;
-    this.onClose = onClose;
-    this.signal = signal;
-    const original = { base, name: showKey(key || prefix), ttl: "", ...encode(base?.value ?? "") };
-    /** @type {Draft} */
-    this.draft = drafts.get(key) ?? original;
-    this.#name.value = this.draft.name;
-    this.#ttl.value = this.draft.ttl;
-    this.#submit.textContent = this.draft.base ? "Save" : "Create";
-    this.#showText();
+  /** @param {Edit} edit */
+  constructor(edit) {
+    const { intent } = edit;
+    this.edit = edit;
+    /** @type {Fields} */
+    this.fields = intent.kind === "delete" ? deleteFields(edit)
+      : intent.kind === "restore" ? restoreFields(edit, intent.version) : textFields(edit);
     const onsubmit = (/** @type {SubmitEvent} */ event) => {
       event.preventDefault();
-      this.#save();
+      void edit.submit();
     };
-    const listeners = { onsubmit, oninput: () => this.#remember(), onkeydown: this.#onKeyDown };
-    this.element = el("form", { class: "stack editor", ...listeners },
-      key === "" && el("label", { class: "field" }, "Key", this.#name),
-      el("label", { class: "field" }, "Value", this.#text),
-      el("label", { class: "row" }, this.#escapes, "Use escapes, for binary data"),
-      this.#hint,
-      key === "" && el("label", { class: "field" }, "TTL", this.#ttl),
-      this.#outcome,
-      el("div", { class: "actions" },
-        el("button", { type: "button", onclick: () => this.#close(null) }, "Cancel"),
-        this.#submit));
+    const onkeydown = (/** @type {KeyboardEvent} */ event) => this.#onKeyDown(event);
+    this.element = el("form", { class: "stack editor", onsubmit, onkeydown },
+      this.fields.element, this.#outcome,
+      el("div", { class: "actions" }, this.#cancel, this.#submit));
+    this.#submit.classList.toggle("danger", intent.kind === "delete");
+    if (!this.fields.focus) {
+      setAttributes(this.element, { role: "alertdialog", "aria-labelledby": "question" });
+    }
   }
 
   focus() {
-    const field = this.key === "" ? this.#name : this.#text;
-    const caret = this.key === "" ? field.value.length : 0;
-    field.setSelectionRange(caret, caret);
-    field.focus();
+    if (this.fields.focus) this.fields.focus();
+    else this.#cancel.focus();
+  }
+
+  render() {
+    const { state } = this.edit;
+    setText(this.#submit, this.fields.render());
+    setAttributes(this.#submit, { "aria-disabled": state.phase === "sending" && "true" });
+    // A live region announces each replacement, so typing must not cause one.
+    if (state === this.#rendered) return;
+    this.#rendered = state;
+    const { tone, text } = outcomeOf(this.edit);
+    this.#outcome.replaceChildren(
+      ...(text ? [el("p", { class: `notice ${tone}` }, text)] : []),
+      ...(state.phase === "conflict" ? this.#conflictParts(state) : []));
+  }
+
+  /** @param {State & {phase: "conflict"}} state */
+  #conflictParts({ current, isSameValue }) {
+    const { edit } = this;
+    const parts = [];
+    if (current && !isSameValue && edit.intent.kind !== "restore") {
+      const view = new ValueView(`Value at revision ${current.modRevision}`);
+      parts.push(view.show(current.value).element);
+    }
+    if (!edit.canOverwrite) return parts;
+    const verb = edit.intent.kind === "delete" ? "Delete" : "Overwrite";
+    const label = current ? `${verb} revision ${current.modRevision}` : "Create again";
+    const onclick = () => {
+      this.#submit.focus();
+      edit.overwrite();
+    };
+    const button = el("button", { type: "button", class: "danger", onclick }, label);
+    return [...parts, el("div", { class: "row" }, button)];
   }
 
   /** @param {KeyboardEvent} event */
-  #onKeyDown = (event) => {
+  #onKeyDown(event) {
     if (event.key === "Enter" && (event.ctrlKey || event.metaKey)) this.element.requestSubmit();
     if (event.key !== "Escape") return;
     event.stopPropagation();
     // Only the Cancel button discards what the user has typed.
-    if (!drafts.has(this.key)) this.#close(null);
+    if (!this.fields.focus || !this.edit.hasWork) this.edit.cancel();
+  }
+}
+
+/**
+ * @param {Edit} edit
+ * @returns {Fields}
+ */
+function textFields(edit) {
+  const isNew = edit.intent.kind === "new";
+  const oninput = () => edit.type({ name: name.value, ttl: ttl.value, text: text.value });
+  const name = el("input", { class: "mono", required: true, oninput, ...VERBATIM });
+  const ttl = el("input", { placeholder: "Optional, such as 30s or 1h", oninput, ...VERBATIM });
+  const text = el("textarea", { rows: 10, oninput, ...VERBATIM });
+  const escapes = el("input", { type: "checkbox", onchange: () => edit.toggleEscapes() });
+  const hint = el("p", { class: "muted hint" });
+  return {
+    element: el("div", { class: "stack" },
+      isNew && el("label", { class: "field" }, "Key", name),
+      el("label", { class: "field" }, "Value", text),
+      el("label", { class: "row" }, escapes, "Use escapes, for binary data"),
+      hint,
+      isNew && el("label", { class: "field" }, "TTL", ttl)),
+    render() {
+      const { draft, base, state } = edit;
+      // An assignment would move the caret, and end the browser's undo history.
+      if (name.value !== draft.name) name.value = draft.name;
+      if (ttl.value !== draft.ttl) ttl.value = draft.ttl;
+      if (text.value !== draft.text) text.value = draft.text;
+      escapes.checked = draft.encoding === "escaped";
+      escapes.disabled = state.phase === "sending";
+      name.readOnly = ttl.readOnly = state.phase === "sending" || base !== null;
+      setText(hint, `${HINTS[draft.encoding]} ${leaseHint(replacedBy(edit))}`.trim());
+      return base ? "Save" : "Create";
+    },
+    focus() {
+      const [field, caret] = isNew ? [name, name.value.length] : [text, 0];
+      field.setSelectionRange(caret, caret);
+      field.focus();
+    },
   };
-
-  #remember() {
-    const typed = { name: this.#name.value, ttl: this.#ttl.value, text: this.#text.value };
-    drafts.set(this.key, Object.assign(this.draft, typed));
-  }
-
-  #showText() {
-    this.#text.value = this.draft.text;
-    this.#escapes.checked = this.draft.encoding === "escaped";
-    this.#showHint(this.draft.base);
-  }
-
-  /** @param {Entry | null} base */
-  #showHint(base) {
-    const lease = base?.lease ? "The key keeps its TTL." : "";
-    this.#hint.textContent = `${HINTS[this.draft.encoding]} ${lease}`.trim();
-  }
-
-  #toggleEscapes() {
-    try {
-      const value = decode(this.draft);
-      const encoded = this.#escapes.checked ? escaped(value) : encode(value);
-      if (!this.#escapes.checked && encoded.encoding === "escaped") {
-        throw new InputError("This value needs escapes: it is binary, or mixes line endings.");
-      }
-      this.#outcome.replaceChildren();
-      // Backslashes that the user has just typed are meant as escapes. Earlier ones are data.
-      if (this.#escapes.checked && !this.draft.hadBackslash) {
-        encoded.text = encoded.text.replaceAll("\\\\", "\\");
-      } else if (this.#escapes.checked && value.includes("\\")) {
-        const text = "Each backslash was doubled, so that the value stays the same.";
-        this.#outcome.append(el("p", { class: "notice" }, text));
-      }
-      Object.assign(this.draft, encoded);
-    } catch (error) {
-      this.#outcome.replaceChildren(failureNotice(error, "saved", "not-applied"));
-    }
-    this.#showText();
-  }
-
-  async #save() {
-    if (this.#isSaving) return;
-    this.#isSaving = true;
-    this.#submit.ariaDisabled = "true";
-    this.#outcome.replaceChildren();
-    try {
-      const { base, name, ttl } = this.draft;
-      const [key, value] = [this.key || parse(name), decode(this.draft)];
-      const isSaved = await (base ? updateKey(base, value) : createKey(key, value, parseTtl(ttl)));
-      if (isSaved) this.#close(key);
-      else await this.#showConflict(key, value);
-    } catch (error) {
-      this.draft.mayBeSaved ||= isOutcomeUnknown(error);
-      const outcome = this.draft.mayBeSaved ? "unknown" : "not-applied";
-      this.#outcome.replaceChildren(failureNotice(error, "saved", outcome));
-    } finally {
-      this.#isSaving = false;
-      this.#submit.ariaDisabled = null;
-    }
-  }
-
-  /**
-   * @param {Bytes} key
-   * @param {Bytes} value
-   */
-  async #showConflict(key, value) {
-    const cause = this.draft.base
-      ? "the key has changed since you began to edit it"
-      : "the key already exists";
-    const notice = el("p", { class: "notice warn" }, this.draft.mayBeSaved
-      ? `This attempt failed: ${cause}. Your earlier attempt may have been saved. `
-      : `Not saved: ${cause}. `);
-    this.#outcome.replaceChildren(notice);
-    // If this read fails, the next save finds the same conflict and reads again.
-    const other = await readKey(key, null, this.signal).catch(() => undefined);
-    if (other === undefined) return;
-    if (other?.value === value) {
-      notice.append("The key already has your value.");
-    } else if (other) {
-      const view = new ValueView(`Value at revision ${other.modRevision}`);
-      this.#outcome.append(view.show(other.value).element);
-    }
-    if (this.key === "") return;
-    this.#showHint(other);
-    if (!other) notice.append("It is deleted. You can create it again, without a TTL.");
-    const label = other ? `Overwrite revision ${other.modRevision}` : "Create again";
-    const onclick = () => {
-      this.draft.base = other;
-      this.#submit.focus();
-      this.#save();
-    };
-    const overwrite = el("button", { type: "button", class: "danger", onclick }, label);
-    this.#outcome.append(el("div", { class: "row" }, overwrite));
-  }
-
-  /** @param {Bytes | null} saved */
-  #close(saved) {
-    drafts.delete(this.key);
-    if (!this.signal.aborted) this.onClose(saved);
-  }
-}
-
-/** @param {Bytes} value */
-export function isSmallEnoughToEdit(value) {
-  return value.length <= (plainText(value) === null ? BINARY_BYTES_MAX : TEXT_BYTES_MAX);
 }
 
 /**
- * Explains why a write has failed.
- * @param {unknown} error
- * @param {"saved" | "deleted"} action
- * @param {"unknown" | "not-applied"} outcome Of all attempts together: a retry that fails does not
- *   stop an earlier attempt from being committed.
+ * @param {Edit} edit
+ * @param {Entry} version
+ * @returns {Fields}
  */
-export function failureNotice(error, action, outcome) {
-  if (error instanceof InputError) return el("p", { class: "notice danger" }, error.message);
-  if (!(error instanceof ApiError)) throw error;
-  let cause = error.status === 401 ? "your login had ended" : error.message;
-  // The server's message names the read permission that a conditional write needs.
-  if (error.kind === "permission_denied") cause = "you need read and write permission on this key";
-  if (outcome === "unknown") {
-    return el("p", { class: "notice warn" },
-      !isOutcomeUnknown(error) && `The retry failed: ${cause}. `,
-      `The outcome is unknown: the key may have been ${action}, or may be ${action} later. `,
-      "It is safe to try again, because the write applies only if the key is unchanged.");
-  }
-  return el("p", { class: "notice danger" }, `Not ${action}: ${cause}.`);
+function restoreFields(edit, version) {
+  const element = el("div", { class: "stack" });
+  /** @type {Entry | null | undefined} */
+  let compared;
+  const render = () => {
+    const replaced = replacedBy(edit);
+    if (replaced !== compared) {
+      compared = replaced;
+      const effect = replaced
+        ? `It replaces revision ${replaced.modRevision}. ${leaseHint(replaced)}`
+        : "The key is created again, without a TTL.";
+      const question = `Restore the value of revision ${version.modRevision}? ${effect}`;
+      element.replaceChildren(
+        el("p", { id: "question" }, question), diffView(replaced?.value ?? null, version.value));
+    }
+    return "Restore value";
+  };
+  return { element, render };
 }
 
 /**
- * @param {Bytes} value
- * @returns {Encoded}
+ * @param {Edit} edit
+ * @returns {Fields}
  */
-function encode(value) {
-  const text = plainText(value);
-  if (text === null) return escaped(value);
-  const hadBackslash = text.includes("\\");
-  if (!text.includes("\r")) return { text, encoding: "text", hadBackslash };
-  const isMixed = /[\r\n]/.test(text.replaceAll("\r\n", ""));
-  if (isMixed) return escaped(value);
-  return { text: text.replaceAll("\r\n", "\n"), encoding: "crlf", hadBackslash };
+function deleteFields(edit) {
+  const element = el("p", { id: "question" });
+  const render = () => {
+    const revision = edit.base?.modRevision;
+    setText(element, `Delete this key, which was last changed at revision ${revision}?`);
+    return "Delete key";
+  };
+  return { element, render };
 }
 
 /**
- * @param {Bytes} value
- * @returns {Encoded}
+ * The version that the edit would replace. After a conflict, that is the other client's.
+ * @param {Edit} edit
  */
-function escaped(value) {
-  return { text: showEscaped(value), encoding: "escaped", hadBackslash: value.includes("\\") };
+function replacedBy({ state, base, canOverwrite }) {
+  return state.phase === "conflict" && canOverwrite ? state.current ?? null : base;
 }
 
-/** @param {Draft} draft */
-function decode({ text, encoding }) {
-  if (encoding === "escaped") return parse(text);
-  return fromText(encoding === "crlf" ? text.replaceAll("\n", "\r\n") : text);
+/** @param {Entry | null} replaced */
+function leaseHint(replaced) {
+  return replaced?.lease ? "The key keeps its TTL." : "";
 }

@@ -1,27 +1,13 @@
 // Turns values, sizes and durations into text.
 
-import { InputError, showKey, toHexPair, toText } from "./bytes.js";
+import { InputError, toHexPair } from "./bytes.js";
 
 /** @typedef {import("./bytes.js").Bytes} Bytes */
-
-const PREVIEW_BYTES_MAX = 120;
-
-/** Control characters except white space, and those that reorder text. */
-const NOT_PLAIN = /[^\P{Cc}\t\n\r]|\p{Bidi_Control}/u;
 
 const JSON_TOKEN = /"[^"\\]*(?:\\.[^"\\]*)*"|\{\s*\}|\[\s*\]|[{}[\],:]|[^\s{}[\],:"]+/g;
 
 /** @type {Record<string, number>} */
 const UNIT_SECONDS = { d: 86_400, h: 3600, m: 60, s: 1 };
-
-/**
- * Returns the value as text, or null if text would hide or distort a part of it.
- * @param {Bytes} value
- */
-export function plainText(value) {
-  const text = toText(value);
-  return text === null || NOT_PLAIN.test(text) ? null : text;
-}
 
 /** @param {string} text */
 export function isJsonDocument(text) {
@@ -70,15 +56,6 @@ export function hexDump(bytes, width) {
     lines.push(`${at.toString(16).padStart(4, "0")}  ${pairs} ${line.replace(/[^ -~]/g, ".")}`);
   }
   return lines.join("\n");
-}
-
-/**
- * The beginning of a value, on one line.
- * @param {Bytes} value
- */
-export function preview(value) {
-  const ellipsis = value.length > PREVIEW_BYTES_MAX ? "…" : "";
-  return showKey(value.slice(0, PREVIEW_BYTES_MAX)) + ellipsis;
 }
 
 /** @param {number} bytes */

@@ -1,10 +1,10 @@
-// The history of one key, newest first, in pages.
+// The history of one key, newest first, in pages. Each version has a button that restores it.
 
 import { ApiError } from "../api.js";
 import { el, keyedList, setAttributes, setText } from "../dom.js";
-import { preview } from "./format.js";
 import { showReadError, startRefreshing } from "./refresh.js";
 import { readChanges } from "./store.js";
+import { preview } from "./text.js";
 import { ValueView } from "./value.js";
 
 /** @typedef {import("./bytes.js").Bytes} Bytes */
@@ -17,6 +17,12 @@ import { ValueView } from "./value.js";
  * @property {number} oldest The oldest revision that is not compacted.
  * @property {boolean} hasOlder
  * @property {boolean} hasNewer
+ */
+
+/**
+ * @typedef {object} Restorer
+ * @property {(version: Entry) => "enabled" | "blocked" | "none"} offer The state of its button.
+ * @property {(version: Entry) => void} restore
  */
 
 const PAGE_CHANGES = 10;
@@ -34,7 +40,8 @@ export class HistoryView {
   /** @type {number | null} The last revision of the page that the user has requested. */
   #wanted = Infinity;
   #rows = el("ol", { class: "history" });
-  #showRows = keyedList(this.#rows, (/** @type {Entry} */ it) => it.modRevision, changeRow);
+  #showRows = keyedList(this.#rows, (/** @type {Entry} */ it) => it.modRevision, (change) =>
+    changeRow(change, this.restorer));
   #problem = el("p", { class: "notice warn", hidden: true });
   #note = el("span", { class: "muted" });
   #newest = this.#pageButton("Newest", () => Infinity);
@@ -47,13 +54,20 @@ export class HistoryView {
 
   /**
    * @param {Bytes} key
+   * @param {Restorer} restorer
    * @param {AbortSignal} signal
    */
-  constructor(key, signal) {
+  constructor(key, restorer, signal) {
     this.key = key;
+    this.restorer = restorer;
     this.signal = signal;
     this.refresh =
       startRefreshing(() => this.#read(), (error) => showReadError(this.#problem, error), signal);
+  }
+
+  /** Call this when `restorer.offer` may have another result. */
+  renderRows() {
+    this.#showRows(this.#page?.changes.toReversed() ?? []);
   }
 
   async #read() {
@@ -69,7 +83,7 @@ export class HistoryView {
   /** @param {Page} page */
   #render({ changes, oldest, hasOlder, hasNewer }) {
     const focused = document.activeElement;
-    this.#showRows(changes.toReversed());
+    this.renderRows();
     setAttributes(this.#newest, { hidden: !hasNewer });
     setAttributes(this.#older, { hidden: !hasOlder });
     if (focused instanceof HTMLElement && focused.hidden) this.element.querySelector("h2")?.focus();
@@ -152,19 +166,32 @@ async function extend(key, page, signal) {
   }
 }
 
-/** @param {Entry} change */
-function changeRow({ modRevision, version, value, time }) {
+/**
+ * @param {Entry} change
+ * @param {Restorer} restorer
+ */
+function changeRow(change, { offer, restore }) {
+  const { modRevision, version, value, time } = change;
   const cells = [
     el("span", { class: "revision" }, `rev ${modRevision}`),
     changeBadge(version),
-    el("bdi", { class: "preview mono" }, preview(value)),
+    preview(value),
     el("time", { class: "muted", datetime: time }, time && TIME.format(new Date(time))),
   ];
   if (version === 0) return { element: el("li", {}, el("div", { class: "change" }, ...cells)) };
   const details = el("details", {}, el("summary", { class: "change" }, ...cells));
   const showValue = () => details.append(new ValueView(`Version ${version}`).show(value).element);
   details.addEventListener("toggle", showValue, { once: true });
-  return { element: el("li", {}, details) };
+  const button = el("button", {
+    class: "small restore", "aria-label": `Restore revision ${modRevision}`,
+    onclick: () => restore(change),
+  }, "Restore");
+  const update = () => {
+    const state = offer(change);
+    const title = state === "blocked" && "Finish or cancel the open edit first";
+    setAttributes(button, { hidden: state === "none", disabled: state === "blocked", title });
+  };
+  return { element: el("li", {}, details, button), update };
 }
 
 /** @param {number} version The key's version after the change. */

@@ -1,28 +1,21 @@
-// One page of the keys and folders under a prefix. The server skips the contents of each folder,
-// so neither a request nor the DOM grows with the number of keys.
+// One page of the keys and folders under a prefix, or of the results of a search. The server skips
+// the contents of each folder, so neither a request nor the DOM grows with the number of keys.
 
+import { ApiError } from "../api.js";
 import { el, icon, keyedList, setAttributes, setText } from "../dom.js";
-import { NO_END, intersect, keyRange, prefixRange } from "./access.js";
-import { showKey } from "./bytes.js";
+import { NO_END } from "./access.js";
+import { fromText } from "./bytes.js";
+import { Listing, PAGE_ROWS } from "./listing.js";
 import { showReadError, startRefreshing } from "./refresh.js";
-import { currentRoute, folderOf, href, scopeOf } from "./route.js";
-import { listItems } from "./store.js";
+import { currentRoute, folderOf, href } from "./route.js";
+import { keyName } from "./text.js";
 
-/** @typedef {import("./access.js").Access} Access */
-/** @typedef {import("./bytes.js").Bytes} Bytes */
-/** @typedef {import("./route.js").Route} Route */
+/** @import { Access } from "./access.js" */
+/** @import { Bytes } from "./bytes.js" */
+/** @import { Row } from "./listing.js" */
+/** @import { Route } from "./route.js" */
 
-/**
- * @typedef {object} Row
- * @property {"key" | "folder" | "range"} kind
- * @property {Bytes} start The key, the prefix or the start of the range.
- * @property {Bytes} [end] The end of a range.
- * @property {import("./store.js").Entry | null} [entry]
- */
-
-const PAGE_ROWS = 50;
 const CRUMBS_MAX = 8;
-const REMEMBERED_PAGES_MAX = 1000;
 
 const ICONS = {
   key: "M4 2h5l3 3v9H4zM9 2v3h3",
@@ -31,60 +24,85 @@ const ICONS = {
 };
 
 export class KeyList {
-  /** The store's revision at the latest read. */
-  revision = 0;
   refresh = () => {};
+  /** @type {Listing | null} */
+  #listing = null;
   #route = currentRoute();
   /** @type {Row[]} The page, and the first row of the next one. */
   #rows = [];
-  /** @type {Bytes[]} The starts of the earlier pages, because the server lists only forwards. */
-  #earlier = [];
+  /** A search that needs several requests is too expensive to repeat after each change. */
+  #isLargeSearch = false;
   #crumbs = el("nav", { class: "crumbs", "aria-label": "Folders" });
   #problem = el("p", { class: "notice warn", hidden: true });
   #note = el("p", { class: "notice", hidden: true }, "You can read these keys and prefixes.");
-  #empty = el("p", { class: "empty", hidden: true });
+  #status = el("p", { class: "empty", role: "status" });
   #list = el("ul", { class: "key-list", onkeydown: moveFocus });
   #showRows = keyedList(this.#list, (/** @type {Row} */ row) => this.#idOf(row), (row) =>
     rowView(row, () => this.#route));
+  #again = el("div", { class: "card-foot", hidden: true },
+    el("span", { class: "muted" }, "A search of this many keys does not follow changes."),
+    el("button", { class: "small", onclick: () => this.#searchAgain() }, "Search again"));
   #first = this.#pageButton("First", () => "");
-  #previous = this.#pageButton("Previous", () => this.#earlier.at(-1) ?? "");
+  #previous = this.#pageButton("Previous", (listing) => listing.findPreviousPage());
   #next = this.#pageButton("Next", () => this.#rows[PAGE_ROWS]?.start ?? this.#route.page);
   #pager = el("div", { class: "card-foot", hidden: true }, this.#first, this.#previous, this.#next);
   element = el("section", { class: "card browser", "aria-label": "Keys" },
     el("div", { class: "card-head" }, this.#crumbs),
-    this.#problem, this.#note, this.#list, this.#empty, this.#pager);
+    this.#problem, this.#note, this.#list, this.#status, this.#again, this.#pager);
+
+  /** The store's revision at the latest read. */
+  get revision() {
+    return this.#listing?.revision ?? 0;
+  }
 
   /**
-   * Lists another prefix or page, until `signal` is aborted.
+   * Lists another prefix, search or page, until `signal` is aborted.
    * @param {Route} route
    * @param {Access} access
    * @param {AbortSignal} signal
    */
   open(route, access, signal) {
-    this.#rememberPage(route);
+    const listing = (this.#listing = new Listing(route, access, signal));
     let needsFocus = this.#list.contains(document.activeElement) ||
       this.#crumbs.contains(document.activeElement);
-    let isFirstRead = true;
+    let [hasRows, isSearching] = [false, false];
+    this.#isLargeSearch = false;
     this.#crumbs.replaceChildren(...crumbs(route));
-    const scope = scopeOf(route);
-    const range = intersect(scope, { start: route.page, end: NO_END });
-    const isReadable = access.canRead(scope);
-    const read = async () => {
-      const rows = isReadable
-        ? await this.#readRows(route.prefix, range, signal)
-        : access.readablePartsOf(range).slice(0, PAGE_ROWS + 1).map(grantRow);
+    if (this.#rows.length === 0) this.#showStatus("Loading…");
+    /**
+     * @param {Row[]} rows
+     * @param {string} status
+     */
+    const show = (rows, status) => {
       // The selection may have changed during the read.
       this.#route = { ...route, key: currentRoute().key };
-      this.#render(rows, isReadable);
-      if (isFirstRead) this.#list.scrollTop = 0;
+      this.#render(rows, status);
+      if (!hasRows) this.#list.scrollTop = 0;
+      hasRows = true;
+    };
+    const read = async () => {
+      if (this.#isLargeSearch) return;
+      isSearching = false;
+      const rows = await listing.readPage((rowsSoFar) => {
+        isSearching = route.search !== "";
+        if (isSearching) show([...rowsSoFar], "Searching…");
+      });
+      this.#isLargeSearch = isSearching;
+      show(rows, rows.length > 0 ? "" : emptyText(listing));
       if (needsFocus) this.focus();
-      needsFocus = isFirstRead = false;
+      needsFocus = false;
     };
     this.refresh = startRefreshing(read, (error) => {
+      if (isSearching && error?.kind === "late") return;
       showReadError(this.#problem, error);
       // The rows of another prefix must not remain under the new breadcrumbs.
-      if (error && (isFirstRead || error.status === 403)) this.#clear();
+      if (error && (!hasRows || error.status === 403)) this.#render([], "");
     }, signal);
+  }
+
+  #searchAgain() {
+    this.#isLargeSearch = false;
+    this.refresh();
   }
 
   /** @param {Bytes} key */
@@ -101,47 +119,26 @@ export class KeyList {
   }
 
   /**
-   * @param {Bytes} prefix
-   * @param {import("./access.js").Range} range
-   * @param {AbortSignal} signal
-   * @returns {Promise<Row[]>}
-   */
-  async #readRows(prefix, range, signal) {
-    if (range.start >= range.end) return [];
-    const { items, revision } = await listItems(prefix, range, PAGE_ROWS + 1, signal);
-    this.revision = revision;
-    return items.map(({ key, entry }) => ({ kind: entry ? "key" : "folder", start: key, entry }));
-  }
-
-  /**
    * @param {Row[]} rows
-   * @param {boolean} isReadable
+   * @param {string} status
    */
-  #render(rows, isReadable) {
-    const { prefix, page } = this.#route;
+  #render(rows, status) {
+    const isFirst = currentRoute().page === "";
     this.#rows = rows;
     this.#showRows(rows.slice(0, PAGE_ROWS));
-    const where = prefix === "" ? "keys" : "keys with this prefix";
-    setText(this.#empty, isReadable
-      ? `There are no ${page === "" ? "" : "further "}${where}.`
-      : `You do not have permission to read any ${where}.`);
-    setAttributes(this.#empty, { hidden: rows.length > 0 });
-    setAttributes(this.#note, { hidden: isReadable || rows.length === 0 });
-    setAttributes(this.#pager, { hidden: page === "" && rows.length <= PAGE_ROWS });
-    setAttributes(this.#first, { "aria-disabled": String(page === "") });
-    setAttributes(this.#previous, { "aria-disabled": String(this.#earlier.length === 0) });
+    this.#showStatus(status);
+    setAttributes(this.#note, { hidden: !this.#listing?.showsGrants || rows.length === 0 });
+    setAttributes(this.#again, { hidden: !this.#isLargeSearch });
+    setAttributes(this.#pager, { hidden: isFirst && rows.length <= PAGE_ROWS });
+    setAttributes(this.#first, { "aria-disabled": String(isFirst) });
+    setAttributes(this.#previous, { "aria-disabled": String(isFirst) });
     setAttributes(this.#next, { "aria-disabled": String(rows.length <= PAGE_ROWS) });
   }
 
-  #clear() {
-    this.#showRows((this.#rows = []));
-    this.#empty.hidden = this.#note.hidden = this.#pager.hidden = true;
-  }
-
-  /** @param {Route} route */
-  #rememberPage({ prefix, page }) {
-    const known = prefix === this.#route.prefix ? [...this.#earlier, this.#route.page] : [];
-    this.#earlier = [...new Set(known.filter((it) => it < page))].slice(-REMEMBERED_PAGES_MAX);
+  /** @param {string} status */
+  #showStatus(status) {
+    setText(this.#status, status);
+    setAttributes(this.#status, { hidden: status === "" });
   }
 
   /**
@@ -155,24 +152,38 @@ export class KeyList {
   /**
    * The button is never `disabled`, which would take the focus from it on the last page.
    * @param {string} label
-   * @param {() => Bytes} page
+   * @param {(listing: Listing) => Bytes | Promise<Bytes>} findPage
    */
-  #pageButton(label, page) {
-    const onclick = () => {
-      if (button.ariaDisabled !== "true") location.hash = href({ ...currentRoute(), page: page() });
+  #pageButton(label, findPage) {
+    const onclick = async () => {
+      const listing = this.#listing;
+      if (!listing || button.ariaDisabled === "true" || button.ariaBusy) return;
+      button.ariaBusy = "true";
+      try {
+        const page = await findPage(listing);
+        location.hash = href({ ...currentRoute(), page });
+      } catch (error) {
+        if (listing.signal.aborted) return;
+        if (!(error instanceof ApiError)) throw error;
+        this.#showStatus(`Could not find the page: ${error.message}. Try again.`);
+      } finally {
+        button.ariaBusy = null;
+      }
     };
     const button = el("button", { class: "small", onclick }, label);
     return button;
   }
 }
 
-/**
- * @param {import("./access.js").Range} range
- * @returns {Row}
- */
-function grantRow({ start, end }) {
-  if (end === keyRange(start).end) return { kind: "key", start };
-  return end === prefixRange(start).end ? { kind: "folder", start } : { kind: "range", start, end };
+/** @param {Listing} listing */
+function emptyText({ route: { prefix, search, page }, access, scope }) {
+  const keys = prefix === "" ? "keys" : "keys with this prefix";
+  if (access.readablePartsOf(scope).length === 0) {
+    return `You do not have permission to read any ${keys}.`;
+  }
+  const further = page === "" ? "" : "further ";
+  if (search === "") return `There are no ${further}${keys}.`;
+  return `No ${further}${keys} ${access.canRead(scope) ? "" : "that you can read "}match.`;
 }
 
 /**
@@ -181,15 +192,13 @@ function grantRow({ start, end }) {
  */
 function rowView({ kind, start, end = NO_END }, getRoute) {
   const name = kind === "range"
-    ? `${showKey(start)} … ${end === NO_END ? "" : showKey(end)}`
-    : showKey(start.slice(folderOf(getRoute().prefix).length));
+    ? start + fromText(" … ") + (end === NO_END ? "" : end)
+    : start.slice(folderOf(getRoute().prefix).length);
   const lease = el("span", { class: "badge", hidden: true }, "TTL");
   const revision = el("span", { class: "revision" });
   const link = el("a", { "data-kind": kind },
     icon(ICONS[kind]),
-    name === ""
-      ? el("i", { class: "name muted" }, "(the prefix itself)")
-      : el("bdi", { class: "name mono", dir: "ltr" }, name),
+    name === "" ? el("i", { class: "name muted" }, "(the prefix itself)") : keyName(name),
     lease, revision);
   /** @param {Row} row */
   const update = ({ entry }) => {
@@ -212,7 +221,7 @@ function crumbs({ prefix, from, to }) {
   let path = "";
   const steps = (prefix.match(/[^/]*\/|[^/]+/g) ?? []).map((name) => [name, (path += name)]);
   const links = steps.slice(-CRUMBS_MAX).map(([name, prefix]) =>
-    el("a", { class: "mono", href: href({ prefix, from, to }), dir: "ltr" }, showKey(name)));
+    el("a", { href: href({ prefix, from, to }) }, keyName(name)));
   const skipped = steps.length > CRUMBS_MAX ? [el("span", {}, "…")] : [];
   const all = [el("a", { href: href({}) }, "All keys"), ...skipped, ...links];
   all[all.length - 1].ariaCurrent = "location";

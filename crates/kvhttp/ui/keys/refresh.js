@@ -2,24 +2,34 @@
 // reads are spaced, which bounds the load on the server and the browser.
 
 import { ApiError, sleep } from "../api.js";
+import { el } from "../dom.js";
 
 const SPACING_MS = 500;
 const RETRY_MS = 1000;
 
+/** A request takes many seconds to fail, so the user is told earlier that it is late. */
+const LATE_MS = 2000;
+const LATE = new ApiError(0, "late", "the server has not responded yet");
+
 /**
  * Runs `read` now, and returns a function that runs it again. A read that fails for a transient
- * reason is retried. `onResult` gets the error of each run, or null.
+ * reason is retried. `onResult` gets the error of each run, or null. Before that, it gets an error
+ * of the kind `late` if a run takes long.
  * @param {() => Promise<void>} read
  * @param {(error: ApiError | null) => void} onResult
  * @param {AbortSignal} signal
  */
 export function startRefreshing(read, onResult, signal) {
   let [isWanted, isRunning] = [false, false];
+  let hasFailed = false;
 
   async function run() {
     while (isWanted && !signal.aborted) {
       isWanted = false;
+      const timer = setTimeout(() => hasFailed || signal.aborted || onResult(LATE), LATE_MS);
       const error = await read().then(() => null, (error) => error);
+      clearTimeout(timer);
+      hasFailed = error !== null;
       if (signal.aborted) return;
       if (error !== null && !(error instanceof ApiError)) throw error;
       onResult(error);
@@ -52,7 +62,10 @@ function isTransient({ status }) {
 export function showReadError(notice, error) {
   notice.hidden = error === null;
   if (error === null) return;
-  const next = isTransient(error) ? " Retrying." : "";
-  const text = `Could not load: ${error.message}.${next}`;
-  if (notice.textContent !== text) notice.textContent = text;
+  const text = error === LATE
+    ? "Waiting for the server. It may be busy or frozen, or have no leader. "
+    : `Could not load: ${error.message}. ${isTransient(error) ? "Retrying. " : ""}`;
+  if (notice.firstChild?.textContent === text) return;
+  const link = el("a", { href: "#/cluster" }, "Check the cluster");
+  notice.replaceChildren(text, ...(isTransient(error) ? [link] : []));
 }

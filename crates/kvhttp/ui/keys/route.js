@@ -12,17 +12,18 @@ import { percentDecode, percentEncode } from "./bytes.js";
  * @property {Bytes} prefix
  * @property {Bytes} from With `to`, narrows the prefix to a range that the user may read.
  * @property {Bytes} to
+ * @property {Bytes} search Lists the keys at all depths whose name contains it after the prefix.
  * @property {Bytes} page The first item of the page.
  * @property {Bytes} key The selected key.
  * @property {string} action `new` while the form for a new key is open.
  */
 
-const FIELDS = /** @type {const} */ (["prefix", "from", "to", "page", "key", "action"]);
+const FIELDS = /** @type {const} */ (["prefix", "from", "to", "search", "page", "key", "action"]);
 
 export function currentRoute() {
   const query = location.hash.replace(/^[^?]*\??/, "").split("&");
   /** @type {Route} */
-  const route = { prefix: "", from: "", to: "", page: "", key: "", action: "" };
+  const route = { prefix: "", from: "", to: "", search: "", page: "", key: "", action: "" };
   for (const name of FIELDS) {
     const parameter = query.find((it) => it.startsWith(`${name}=`));
     if (parameter) route[name] = percentDecode(parameter.slice(name.length + 1));

@@ -1,8 +1,7 @@
 // The reads and writes of the Keys view. They use the REST API, which also accepts a client
-// certificate. The JSON gateway needs a token, so it is used only for leases, and to write the
-// keys `.` and `..`, which a browser removes from a path.
+// certificate. The JSON gateway needs a token, so it is used only for leases.
 
-import { ApiError, request, requestJson } from "../api.js";
+import { ApiError, requestJson } from "../api.js";
 import { NO_END } from "./access.js";
 import { fromJson, percentEncode, toArray } from "./bytes.js";
 
@@ -22,6 +21,8 @@ import { fromJson, percentEncode, toArray } from "./bytes.js";
 
 /** @typedef {{key: Bytes, entry: Entry | null}} Item A folder has no entry. */
 
+/** @typedef {{revision: number, entry: Entry | null}} Written A delete leaves no entry. */
+
 /**
  * @param {Record<string, any>} json
  * @returns {Entry}
@@ -39,30 +40,36 @@ export function entryFrom(json) {
 }
 
 /**
- * Lists up to `count` keys and folders, without values.
- * @param {Bytes} prefix
+ * Yields the responses that list the keys and folders of a range, without values. A search has no
+ * folders. A response can have fewer than `limit` items, or none, although more follow.
+ * @param {{prefix: Bytes, search: Bytes}} filter
  * @param {import("./access.js").Range} range
- * @param {number} count
+ * @param {number} limit
  * @param {AbortSignal} signal
- * @returns {Promise<{items: Item[], revision: number}>}
+ * @returns {AsyncGenerator<{items: Item[], revision: number, more: boolean}>}
  */
-export async function listItems(prefix, { start, end }, count, signal) {
-  const bounds = query({ prefix, start, end: end === NO_END ? "" : end });
-  const path = `v1/kv?keys_only&delimiter=/&limit=${count}${bounds && "&"}${bounds}`;
-  const { items, revision } = await readPages(path, "entries", count, signal);
+export async function* listItems({ prefix, search }, { start, end }, limit, signal) {
+  const delimiter = search === "" ? "/" : "";
+  const selection = query({ prefix, search, delimiter, start, end: end === NO_END ? "" : end });
+  const path = `v1/kv?keys_only&limit=${limit}&${selection}`;
   /** @param {Record<string, any>} json */
   const itemFrom = (json) => {
     const [folder, entry] = [fromJson(json, "prefix"), entryFrom(json)];
     return folder === null ? { key: entry.key, entry } : { key: folder, entry: null };
   };
-  return { items: items.slice(0, count).map(itemFrom), revision };
+  for (let next = path; ;) {
+    const { entries, revision, more, cursor } = await requestJson(next, { signal });
+    yield { items: entries.map(itemFrom), revision, more };
+    if (!more) return;
+    next = `${path}&cursor=${cursor}`;
+  }
 }
 
 /**
  * Returns null if the key does not exist. The value of `known` is not transferred again.
  * @param {Bytes} key
  * @param {Entry | null} known
- * @param {AbortSignal} signal
+ * @param {AbortSignal} [signal]
  * @returns {Promise<Entry | null>}
  */
 export async function readKey(key, known, signal) {
@@ -85,9 +92,13 @@ export async function readKey(key, known, signal) {
  */
 export async function readChanges(key, from, count, signal) {
   const path = `v1/history?${query({ key, rev: String(from ?? "") })}&limit=${count}`;
-  const page = await readPages(path, "changes", 1, signal);
+  let page = await requestJson(path, { signal });
+  // A page also ends at a limit of work, so it can be empty.
+  while (page.more && page.changes.length === 0) {
+    page = await requestJson(`${path}&cursor=${page.cursor}`, { signal });
+  }
   const { more, revision, changes_from: oldest } = page;
-  return { changes: page.items.map(entryFrom), more, revision, oldest };
+  return { changes: page.changes.map(entryFrom), more, revision, oldest };
 }
 
 /**
@@ -102,42 +113,40 @@ export async function readLease(lease, signal) {
 }
 
 /**
- * Creates a key, with a TTL unless `ttlSeconds` is 0. Returns false if the key exists.
+ * Creates a key, with a TTL unless `ttlSeconds` is 0. Returns null if the key exists.
  * @param {Bytes} key
  * @param {Bytes} value
  * @param {number} ttlSeconds
  */
-export async function createKey(key, value, ttlSeconds) {
-  if (isDotSegment(key)) {
-    const lease = ttlSeconds ? (await callGateway("lease/grant", { TTL: ttlSeconds })).ID : "0";
-    return transact(key, 0, { request_put: { key: btoa(key), value: btoa(value), lease } });
-  }
-  const options = { method: "PUT", headers: { "If-None-Match": "*" }, body: toArray(value) };
-  return writeIf(keyPath(key) + (ttlSeconds ? `?ttl=${ttlSeconds}` : ""), options);
+export function createKey(key, value, ttlSeconds) {
+  const path = keyPath(key) + (ttlSeconds ? `?ttl=${ttlSeconds}` : "");
+  return writeIf(path, { "If-None-Match": "*" }, value);
 }
 
 /**
- * Replaces the value of `base` and keeps its lease. Returns false if the key has changed since.
+ * Replaces the value of `base` and keeps its lease. Returns null if the key has changed since.
  * @param {Entry} base
  * @param {Bytes} value
+ * @returns {Promise<Written | null>}
  */
-export function updateKey({ key, modRevision, lease }, value) {
-  if (lease !== null || isDotSegment(key)) {
-    const put = { key: btoa(key), value: btoa(value), ignore_lease: true };
-    return transact(key, modRevision, { request_put: put });
-  }
-  const headers = { "If-Match": `"${modRevision}"` };
-  return writeIf(keyPath(key), { method: "PUT", headers, body: toArray(value) });
+export async function updateKey(base, value) {
+  const { key, modRevision, version, lease } = base;
+  if (lease === null) return writeIf(keyPath(key), { "If-Match": `"${modRevision}"` }, value);
+  const { succeeded, header } = await callGateway("kv/txn", {
+    compare: [{ key: btoa(key), target: "MOD", result: "EQUAL", mod_revision: modRevision }],
+    success: [{ request_put: { key: btoa(key), value: btoa(value), ignore_lease: true } }],
+  });
+  if (!succeeded) return null;
+  const revision = Number(header.revision);
+  return { revision, entry: { ...base, value, modRevision: revision, version: version + 1 } };
 }
 
 /**
- * Deletes `base`. Returns false if the key has changed since.
+ * Deletes `base`. Returns null if the key has changed since.
  * @param {Entry} base
  */
 export function deleteKey({ key, modRevision }) {
-  return isDotSegment(key)
-    ? transact(key, modRevision, { request_delete_range: { key: btoa(key) } })
-    : writeIf(keyPath(key), { method: "DELETE", headers: { "If-Match": `"${modRevision}"` } });
+  return writeIf(keyPath(key), { "If-Match": `"${modRevision}"` }, null);
 }
 
 /**
@@ -150,50 +159,27 @@ export function isOutcomeUnknown(error) {
   if ([0, 502, 504].includes(status)) return true;
   if (kind === "gateway") return message === "request timed out";
   // An error page of a proxy says nothing about the server behind it.
-  return kind === "unexpected" && status > 500;
+  return kind === "unexpected" && (status > 500 || status < 300);
 }
 
 /**
- * Follows the cursor until there are `count` items, because a page also ends at a size or time.
+ * Returns null if the condition in `headers` does not hold.
  * @param {string} path
- * @param {string} field
- * @param {number} count
- * @param {AbortSignal} signal
+ * @param {Record<string, string>} headers
+ * @param {Bytes | null} value Null deletes the key.
+ * @returns {Promise<Written | null>}
  */
-async function readPages(path, field, count, signal) {
-  let page = await requestJson(path, { signal });
-  /** @type {Record<string, any>[]} */
-  const items = page[field];
-  while (page.more && items.length < count) {
-    page = await requestJson(`${path}&cursor=${page.cursor}`, { signal });
-    items.push(...page[field]);
-  }
-  return { ...page, items };
-}
-
-/**
- * @param {string} path
- * @param {import("../api.js").Options} options
- */
-async function writeIf(path, options) {
+async function writeIf(path, headers, value) {
   try {
-    await request(path, options);
-    return true;
+    const options = value === null ? { method: "DELETE" } : { method: "PUT", body: toArray(value) };
+    const json = await requestJson(path, { ...options, headers });
+    const entry = value === null ? null : { ...entryFrom(json), value };
+    return { revision: json.revision, entry };
   } catch (error) {
     const kind = error instanceof ApiError && error.kind;
-    if (kind === "condition_failed" || kind === "not_found") return false;
+    if (kind === "condition_failed" || kind === "not_found") return null;
     throw error;
   }
-}
-
-/**
- * @param {Bytes} key
- * @param {number} modRevision 0 if the key must not exist.
- * @param {object} operation
- */
-async function transact(key, modRevision, operation) {
-  const compare = [{ key: btoa(key), target: "MOD", result: "EQUAL", mod_revision: modRevision }];
-  return (await callGateway("kv/txn", { compare, success: [operation] })).succeeded === true;
 }
 
 /**
@@ -219,10 +205,5 @@ function query(parameters) {
 
 /** @param {Bytes} key */
 function keyPath(key) {
-  return `v1/kv/${percentEncode(key)}`;
-}
-
-/** @param {Bytes} key */
-function isDotSegment(key) {
-  return key === "." || key === "..";
+  return `v1/kv/${/^\.\.?$/.test(key) ? "%2E".repeat(key.length) : percentEncode(key)}`;
 }

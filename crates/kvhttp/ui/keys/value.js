@@ -2,8 +2,9 @@
 // freeze the page, so only the beginning of a large value is shown, and the whole is a download.
 
 import { el, icon, setAttributes, setText } from "../dom.js";
-import { showEscaped, toArray } from "./bytes.js";
-import { hexDump, indentJson, isJsonDocument, plainText, showSize } from "./format.js";
+import { cut, toArray, toLenientText, toText } from "./bytes.js";
+import { hexDump, indentJson, isJsonDocument, showSize } from "./format.js";
+import { markedBlock } from "./text.js";
 
 /** @typedef {import("./bytes.js").Bytes} Bytes */
 /** @typedef {"Text" | "JSON" | "Hex"} Format */
@@ -36,8 +37,8 @@ export class ValueView {
       el("div", { class: "row" },
         el("h3", {}, title),
         this.#size,
-        el("div", { class: "formats", role: "group", "aria-label": "Format" }, ...this.#buttons),
-        save),
+        el("div", { class: "formats", role: "group", "aria-label": "Format" },
+          ...this.#buttons, save)),
       this.#content,
       this.#note);
   }
@@ -45,7 +46,7 @@ export class ValueView {
   /** @param {Bytes} value */
   show(value) {
     this.#value = value;
-    const text = plainText(value);
+    const text = toText(value);
     const isJson = text !== null && isJsonDocument(text);
     const chosen = this.#chosen === "JSON" && !isJson ? null : this.#chosen;
     const format = chosen ?? (text === null ? "Hex" : "Text");
@@ -55,10 +56,11 @@ export class ValueView {
     }
     const { shown, isPartial } = render(value, text, format);
     setText(this.#size, showSize(value.length));
-    setText(this.#content, shown);
-    setAttributes(this.#content, { "data-format": format });
+    this.#content.replaceChildren(markedBlock(shown));
+    setAttributes(this.#content, { "data-format": format, "data-json": isJson });
     const notes = [
-      format === "Text" && text === null && "Bytes that are not plain text are shown as \\xNN.",
+      format === "Text" && text === null && "Bytes that are not UTF-8 are shown as \\xNN.",
+      format === "Text" && shown.includes("\r\n") && "The value has CRLF line endings.",
       isPartial && "Only the beginning is shown. Download the value to see all of it.",
     ];
     setText(this.#note, notes.filter(Boolean).join(" "));
@@ -79,13 +81,15 @@ export class ValueView {
  */
 function render(value, text, format) {
   if (text === null || format === "Hex") {
-    const start = value.slice(0, BINARY_BYTES_MAX);
+    const start = cut(value, BINARY_BYTES_MAX);
     const width = matchMedia("(width < 640px)").matches ? 8 : 16;
-    const shown = format === "Hex" ? hexDump(start, width) : showEscaped(start);
+    const shown = format === "Hex" ? hexDump(start, width) : toLenientText(start);
     return { shown, isPartial: start.length < value.length };
   }
   const whole = format === "JSON" ? indentJson(text, TEXT_LENGTH_MAX) : text;
-  return { shown: whole.slice(0, TEXT_LENGTH_MAX), isPartial: whole.length > TEXT_LENGTH_MAX };
+  // The cut must not leave half of a surrogate pair.
+  const shown = whole.slice(0, TEXT_LENGTH_MAX).replace(/\p{Cs}$/u, "");
+  return { shown, isPartial: shown.length < whole.length };
 }
 
 /** @param {Bytes} value */

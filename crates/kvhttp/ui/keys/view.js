@@ -1,12 +1,14 @@
 // The Keys view. It follows the URL's hash, and connects the list, the selected key and the watch.
 // Each of the three is restarted only when its own part of the location changes.
 
-import { apiEvents, requestJson } from "../api.js";
+import { apiEvents } from "../api.js";
 import { el, icon, setAttributes } from "../dom.js";
+import { knownUser, readUser } from "../user.js";
 import { Access, keyRange, prefixRange } from "./access.js";
-import { InputError, parse, percentEncode, showKey } from "./bytes.js";
+import { keyFromField, keyToField, percentEncode } from "./bytes.js";
 import { RecentChanges } from "./changes.js";
 import { KeyDetail, newKeyPanel } from "./detail.js";
+import { editEvents, editOfNewKey } from "./edit.js";
 import { VERBATIM } from "./editor.js";
 import { KeyList } from "./list.js";
 import { ChangeFeed } from "./live.js";
@@ -15,7 +17,7 @@ import { currentRoute, href, keyHref, scopeOf } from "./route.js";
 
 /** @typedef {import("./route.js").Route} Route */
 
-/** The list follows the prefix field after this pause in typing. */
+/** The list follows the fields after this pause in typing. */
 const TYPING_PAUSE_MS = 200;
 
 /**
@@ -26,16 +28,21 @@ export function mount(root, signal) {
   const problem = el("p", { class: "notice warn", hidden: true });
   root.replaceChildren(problem, el("p", { class: "empty" }, "Loading…"));
   const permissions = new Part(signal);
-  const read = async () => {
-    const user = await requestJson("v1/user", { signal });
+  /** @param {import("../user.js").User} user */
+  const show = (user) => {
     permissions.restartFor(JSON.stringify(user), (signal) => {
       const view = new KeysView(new Access(user), refresh, signal);
-      root.replaceChildren(problem, view.element);
+      // From here on, the list reports why the server does not respond.
+      root.replaceChildren(view.element);
       view.follow();
     });
   };
+  const read = async () => show(await readUser(signal));
   const refresh = startRefreshing(read, (error) => showReadError(problem, error), signal);
   apiEvents.addEventListener("login", refresh, { signal });
+  // An unsaved edit must be reachable also while the server cannot report the permissions.
+  const user = knownUser();
+  if (user) show(user);
 }
 
 class KeysView {
@@ -45,13 +52,18 @@ class KeysView {
   #panel = null;
   #panelSlot = el("div", { class: "panel" });
   #prefix = el("input", { type: "search", class: "mono", "aria-keyshortcuts": "/", ...VERBATIM });
+  #search = el("input", {
+    type: "search", class: "mono", placeholder: "Part of a name", ...VERBATIM,
+  });
   #typingTimer = 0;
   #newKey = el("button", { class: "primary", onclick: openNewKey },
     icon("M8 3v10M3 8h10"), "New key");
   element = el("div", { class: "keys" },
     el("div", { class: "keys-bar" },
       el("h1", {}, "Keys"), this.#changes.badge,
-      el("label", {}, el("span", { class: "muted" }, "Prefix"), this.#prefix), this.#newKey),
+      el("label", {}, el("span", { class: "muted" }, "Prefix"), this.#prefix),
+      el("label", {}, el("span", { class: "muted" }, "Search"), this.#search),
+      this.#newKey),
     this.#list.element,
     el("div", { class: "keys-side stack" }, this.#panelSlot, this.#changes.element));
 
@@ -71,11 +83,13 @@ class KeysView {
     const { signal } = this;
     addEventListener("hashchange", () => this.#navigate(true), { signal });
     addEventListener("keydown", (event) => this.#onKeyDown(event), { signal });
-    this.#prefix.addEventListener("input", () => {
-      clearTimeout(this.#typingTimer);
-      this.#prefix.setCustomValidity("");
-      this.#typingTimer = setTimeout(() => this.#applyPrefix(), TYPING_PAUSE_MS);
-    });
+    editEvents.addEventListener("response", () => this.#refresh(), { signal });
+    for (const field of [this.#prefix, this.#search]) {
+      field.addEventListener("input", () => {
+        clearTimeout(this.#typingTimer);
+        this.#typingTimer = setTimeout(() => this.#applyFields(), TYPING_PAUSE_MS);
+      });
+    }
     this.#navigate(false);
   }
 
@@ -83,21 +97,18 @@ class KeysView {
   #navigate(movesFocus) {
     if (this.signal.aborted || !location.hash.startsWith("#/keys")) return;
     const [route, { access, parts }] = [currentRoute(), this];
-    if (movesFocus || document.activeElement !== this.#prefix) {
-      this.#prefix.value = showKey(route.prefix);
-      this.#prefix.setCustomValidity("");
-    }
+    showInField(this.#prefix, route.prefix);
+    showInField(this.#search, route.search);
     const canCreate = access.canEditPartOf(scopeOf(route));
-    const isNew = route.action === "new" && canCreate;
+    const isNew = route.action === "new" && (canCreate || Boolean(editOfNewKey(route.prefix)));
     setAttributes(this.#newKey, { hidden: !canCreate });
     this.element.classList.toggle("has-panel", isNew || route.key !== "");
 
     const keepsList = !parts.list.restartFor(href({ ...route, key: "", action: "" }), (signal) =>
       this.#list.open(route, access, signal));
-    parts.panel.restartFor(isNew ? "new" : href({ key: route.key }), (signal) => {
-      const onWrite = () => this.#refresh();
-      this.#panel = isNew ? newKeyPanel(route.prefix, onWrite, signal)
-        : route.key === "" ? null : new KeyDetail(route.key, access, onWrite, signal);
+    parts.panel.restartFor(isNew ? `new ${route.prefix}` : `key ${route.key}`, (signal) => {
+      this.#panel = isNew ? newKeyPanel(route.prefix, signal)
+        : route.key === "" ? null : new KeyDetail(route.key, access, signal);
       this.#panelSlot.replaceChildren(...(this.#panel ? [this.#panel.element] : []));
       if (movesFocus && this.#panel) this.#panel.focus();
       else if (movesFocus && keepsList) this.#list.focus();
@@ -138,19 +149,16 @@ class KeysView {
     this.#panel?.refresh();
   }
 
-  #applyPrefix() {
+  #applyFields() {
     clearTimeout(this.#typingTimer);
     if (this.signal.aborted) return;
-    try {
-      const prefix = parse(this.#prefix.value);
-      if (prefix === currentRoute().prefix) return;
-      // Typing must not add an entry to the browser's history for each character.
-      history.replaceState(null, "", href({ prefix }));
-      this.#navigate(false);
-    } catch (error) {
-      if (!(error instanceof InputError)) throw error;
-      this.#prefix.setCustomValidity(error.message);
-    }
+    const [prefix, search] = [this.#prefix, this.#search].map((it) => keyFromField(it.value));
+    const route = currentRoute();
+    if (prefix === route.prefix && search === route.search) return;
+    const bounds = prefix === route.prefix ? { from: route.from, to: route.to } : {};
+    // Typing must not add an entry to the browser's history for each character.
+    history.replaceState(null, "", href({ prefix, search, ...bounds }));
+    this.#navigate(false);
   }
 
   /** @param {KeyboardEvent} event */
@@ -158,10 +166,10 @@ class KeysView {
     const { key, target } = event;
     if (event.ctrlKey || event.metaKey || event.altKey || event.isComposing) return;
     if (!(target instanceof Element) || this.element.offsetParent === null) return;
-    if (target === this.#prefix && key === "Enter") {
-      this.#applyPrefix();
-      this.#prefix.reportValidity();
-    } else if (target === this.#prefix && key === "ArrowDown") {
+    const isField = target === this.#prefix || target === this.#search;
+    if (isField && key === "Enter") {
+      this.#applyFields();
+    } else if (isField && key === "ArrowDown") {
       event.preventDefault();
       this.#list.focus();
     } else if (key === "/" && !target.matches("input, textarea, select")) {
@@ -171,6 +179,15 @@ class KeysView {
       location.hash = keyHref("");
     }
   }
+}
+
+/**
+ * Leaves the user's own spelling of the same bytes alone.
+ * @param {HTMLInputElement} field
+ * @param {import("./bytes.js").Bytes} bytes
+ */
+function showInField(field, bytes) {
+  if (keyFromField(field.value) !== bytes) field.value = keyToField(bytes);
 }
 
 function openNewKey() {

@@ -3,9 +3,12 @@
 
 import { requestJson } from "../api.js";
 import { el } from "../dom.js";
-import { fromJson, percentEncode, showKey } from "../keys/bytes.js";
+import { Access, prefixRange } from "../keys/access.js";
+import { fromJson, percentEncode } from "../keys/bytes.js";
 import { showSize } from "../keys/format.js";
 import { currentRoute, folderOf, href } from "../keys/route.js";
+import { keyName } from "../keys/text.js";
+import { readUser } from "../user.js";
 
 /** @import { Bytes } from "../keys/bytes.js" */
 
@@ -18,6 +21,11 @@ import { currentRoute, folderOf, href } from "../keys/route.js";
  * @property {number} live_bytes
  * @property {number} history_bytes
  */
+
+/** @param {import("../user.js").User} user */
+export function isFor(user) {
+  return readablePrefixes(new Access(user)).length > 0;
+}
 
 /**
  * @param {HTMLElement} root
@@ -42,11 +50,14 @@ export function mount(root, signal) {
     if (hadFocus) refresh.focus();
     body.replaceChildren(el("p", { class: "empty", role: "status" }, "Measuring…"));
     try {
+      const access = new Access(await readUser(options.signal));
+      if (!access.canRead(prefixRange(prefix))) return body.replaceChildren(choice(access));
       const { rows } = await requestJson(`v1/usage?prefix=${percentEncode(prefix)}`, options);
       body.replaceChildren(table(rows));
     } catch (error) {
       if (options.signal.aborted) return;
-      const text = `The request failed: ${error instanceof Error ? error.message : error}.`;
+      const cause = error instanceof Error ? error.message : error;
+      const text = `Could not measure: ${cause}. Press Refresh to try again.`;
       body.replaceChildren(el("p", { class: "empty", role: "alert" }, text));
     }
   }
@@ -58,6 +69,23 @@ export function mount(root, signal) {
 /** @param {Bytes} prefix */
 function usageHref(prefix) {
   return href({ prefix }).replace("#/keys", "#/usage");
+}
+
+/** @param {Access} access */
+function readablePrefixes(access) {
+  const starts = access.grantsIn(prefixRange("")).map(({ start }) => start);
+  return starts.filter((it) => access.canRead(prefixRange(it)));
+}
+
+/**
+ * Offers the prefixes that the user can measure, in place of one that they cannot.
+ * @param {Access} access
+ */
+function choice(access) {
+  const links = readablePrefixes(access).map((it) => el("a", { href: usageHref(it) }, keyName(it)));
+  const next = links.length > 0 ? "Choose one of yours:" : "Ask an administrator for one.";
+  return el("div", { class: "card-body stack" },
+    el("p", {}, `Measuring needs read permission on a whole prefix. ${next}`), ...links);
 }
 
 /** @param {Row[]} rows The first one is the root. */
@@ -82,8 +110,8 @@ function label(row) {
   const name = fromJson(row, "name") ?? "";
   if (row.kind === "others") return el("span", { class: "muted" }, "Others");
   const isCut = name.length > 512;
-  if (isCut) return el("span", { class: "mono" }, showKey(name));
-  if (row.depth === 0) return name ? el("span", { class: "mono" }, showKey(name)) : "All keys";
+  if (isCut) return keyName(name);
+  if (row.depth === 0) return name ? keyName(name) : "All keys";
   const target = row.kind === "key" ? href({ prefix: folderOf(name), key: name }) : usageHref(name);
-  return el("a", { class: "mono", href: target }, showKey(name));
+  return el("a", { href: target }, keyName(name));
 }

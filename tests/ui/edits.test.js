@@ -1,0 +1,157 @@
+// An edit is saved, or the user is told: with a slow server, a refusing one, and a user who leaves.
+
+import assert from "node:assert/strict";
+import test from "node:test";
+
+import { eventually, nextDialog, startCluster } from "./harness.js";
+import { get, hasTexts, holdNextWrite, openKeys, put, putAll, valueOf } from "./keys-page.js";
+
+/** Opens the key `a` for editing, and types `text`. */
+async function beginEdit(t, text) {
+  const cluster = await startCluster(t);
+  await putAll(cluster, [["a", "old"], ["b", "other"], ["dir/c", ""]]);
+  const keys = await openKeys(t, cluster, "key=a");
+  await keys.button("Edit").click();
+  await keys.field("Value").fill(text);
+  return { cluster, ...keys };
+}
+
+test("the outcome of a slow save reaches a user who has left, with a way back", async (t) => {
+  const { cluster, page, value, pending, open, field, button, sees } = await beginEdit(t, "mine");
+  const back = pending.getByRole("link", { name: "Back to the edit" });
+  const refused = await holdNextWrite(page, () => button("Save").click());
+  await open("b");
+  await hasTexts(value, ["other"]);
+  await pending.getByText("Saving…").waitFor();
+  await refused.refuse();
+  await pending.getByText("Not saved: there is no leader.").waitFor();
+  await back.click();
+  await hasTexts(pending, []);
+  await sees("Not saved: there is no leader.");
+  assert.equal(await field("Value").inputValue(), "mine");
+
+  const overtaken = await holdNextWrite(page, () => button("Save").click());
+  await page.getByRole("link", { name: "Cluster", exact: true }).click();
+  await put(cluster, "a", "theirs");
+  await overtaken.release();
+  await pending.getByText("Not saved: the key has changed").waitFor();
+  await back.click();
+
+  const accepted = await holdNextWrite(page, () => button("Overwrite revision 3").click());
+  await open("b");
+  await hasTexts(value, ["other"]);
+  await accepted.release();
+  await pending.getByText("Saved.", { exact: true }).waitFor();
+  assert.equal(await valueOf(cluster, "a"), "mine");
+  await open("a");
+  await hasTexts(pending, []);
+});
+
+test("what is typed during a slow save stays, and can be saved", async (t) => {
+  const { cluster, page, value, field, button, sees } = await beginEdit(t, "one");
+  const typeWhileSaving = async (text, outcome) => {
+    const write = await holdNextWrite(page, () => page.keyboard.press("Control+Enter"));
+    await page.keyboard.type(text);
+    await write[outcome]();
+    await sees(outcome === "refuse" ? "Not saved" : "What you have typed since is not saved yet.");
+  };
+  await typeWhileSaving(" two", "refuse");
+  await typeWhileSaving(" three", "release");
+  assert.equal(await valueOf(cluster, "a"), "one two");
+  await page.keyboard.type(" four");
+  await button("Save").click();
+  await hasTexts(value, ["one two three four"]);
+
+  await button("New key").click();
+  await field("Key").fill("new");
+  await field("TTL").fill("1h");
+  await field("Value").fill("1");
+  await typeWhileSaving("2", "release");
+  const { lease } = await get(cluster, "new");
+  await button("Save").click();
+  await hasTexts(value, ["12"]);
+  assert.ok(lease);
+  assert.equal((await get(cluster, "new")).lease, lease);
+});
+
+test("cancelling a slow write says that it was already sent", async (t) => {
+  const { cluster, page, value, field, button, sees } = await beginEdit(t, "mine");
+  const cancelWhileSending = async (label, outcome) => {
+    const write = await holdNextWrite(page, () => button(label).click());
+    await button("Cancel").click();
+    await sees("The write was already sent, so it cannot be cancelled.");
+    await write[outcome]();
+  };
+  await cancelWhileSending("Save", "refuse");
+  await sees("Not saved: there is no leader.");
+  assert.equal(await field("Value").inputValue(), "mine");
+  await cancelWhileSending("Save", "release");
+  await sees("Saved. The write was already sent");
+  await hasTexts(value, ["mine"]);
+
+  await button("Delete").click();
+  await cancelWhileSending("Delete key", "release");
+  await sees("Deleted. The write was already sent");
+  assert.equal(await get(cluster, "a"), null);
+});
+
+test("a new key in another folder begins with an empty form, and the first is kept", async (t) => {
+  const { page, pending, open, field, button } = await beginEdit(t, "old");
+  const form = () => Promise.all(["Key", "Value", "TTL"].map((name) => field(name).inputValue()));
+  await button("New key").click();
+  await field("Key").fill("first");
+  await field("Value").fill("text");
+  await field("TTL").fill("1h");
+  await open("dir/");
+  await hasTexts(pending.locator(".name"), ["first"]);
+  await button("New key").click();
+  assert.deepEqual(await form(), ["dir/", "", ""]);
+
+  await pending.getByRole("link").click();
+  await hasTexts(pending, []);
+  assert.deepEqual(await form(), ["first", "text", "1h"]);
+  await button("Cancel").click();
+  await page.getByRole("region", { name: "New key" }).waitFor({ state: "detached" });
+  await button("New key").click();
+  assert.deepEqual(await form(), ["", "", ""]);
+});
+
+test("a reload warns about an unsaved edit and a write in flight, and only then", async (t) => {
+  const { page, value, open, field, button, sees } = await beginEdit(t, "mine");
+  const declineReload = async () => {
+    const reload = () => page.evaluate(() => void setTimeout(() => location.reload()));
+    const dialog = await nextDialog(page, reload);
+    assert.equal(dialog.type(), "beforeunload");
+    await dialog.dismiss();
+  };
+  await open("b");
+  await hasTexts(value, ["other"]);
+  await declineReload();
+  await open("a");
+  assert.equal(await field("Value").inputValue(), "mine");
+  const write = await holdNextWrite(page, () => button("Save").click());
+  await declineReload();
+  await write.release();
+  await sees("Saved.");
+
+  // A dialog that no test expects fails the test.
+  await button("Edit").click();
+  await page.reload();
+  await hasTexts(value, ["mine"]);
+});
+
+test("the notice of a write goes away with the next action or change", async (t) => {
+  const { cluster, page, value, history, button, sees } = await beginEdit(t, "mine");
+  const isGone = (text) => eventually(async () => (await page.getByText(text).count()) === 0, text);
+  await button("Save").click();
+  await sees("Saved.");
+  await history.first().locator("summary").click();
+  await isGone("Saved.");
+
+  await button("Delete").click();
+  await button("Delete key").click();
+  await sees("Deleted.");
+  await put(cluster, "a", "again");
+  await hasTexts(value, ["again"]);
+  await isGone("Deleted.");
+});
