@@ -78,7 +78,7 @@ count_last_line() { tee -a /dev/stderr | tail -n 1 | sed 's/^/count: /'; }
 # Installs the system packages of the other stages.
 stage_tools() {
     install_packages strace valgrind btrfs-progs xfsprogs etcd-server faketime shellcheck chromium \
-        etcd-client iproute2 curl openssl e2fsprogs
+        firefox-esr etcd-client iproute2 curl openssl e2fsprogs
 }
 
 # Installs the system packages of the release tier.
@@ -228,7 +228,7 @@ stage_backup_azurite() {
     back_up_to "$prefix/node_modules/.bin/azurite-blob"
 }
 
-# Tests the web UI in Chromium.
+# Tests the web UI in Chromium and Firefox.
 stage_ui() {
     build_programs
     KVCTL_BIN=$DEBUG/kvctl-under-test tests/ui/run
