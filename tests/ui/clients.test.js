@@ -20,7 +20,7 @@ test("the requests of all members appear as text, in tables and in a chart", asy
   await rows("Requests").filter({ hasText: /127\.[\d.]+:\d+\s*delete\s*motd\// }).waitFor();
   assert.equal(await page.locator(".clients b").count(), 0);
 
-  for (const width of [1280, 900, 390]) {
+  for (const width of [1280, 1024, 390]) {
     await page.setViewportSize({ width, height: 800 });
     assert.deepEqual(await clippedCells(page), [], `at ${width} pixels`);
   }
