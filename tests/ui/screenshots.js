@@ -1,5 +1,5 @@
 // Drives a demo through its page, and saves a screenshot of each scene. The pictures in
-// docs/images come from here.
+// docs/images come from here. Those named `*-390` and `*-1280` show each view for a review.
 //
 // Usage: KVCTL_BIN=/path/to/kvctl node tests/ui/screenshots.js DIRECTORY
 // `tests/ui/run` or `tests/ui/lint` must have installed the packages.
@@ -24,7 +24,7 @@ await demo.start();
 const { page, problems } = await openWatchedPage(browser, demo.url, { viewport: WIDE });
 const view = new ClusterView(page);
 try {
-  for (const scene of [healthy, partition, election, catchingUp, keyBrowser, clients]) {
+  for (const scene of [healthy, partition, election, catchingUp, keyBrowser, clients, views]) {
     await scene();
   }
   assert.deepEqual(problems, []);
@@ -35,6 +35,16 @@ try {
 } finally {
   await browser.close();
   await demo.stop();
+}
+
+async function saveInBothWidths(name) {
+  for (const width of [390, WIDE.width]) {
+    await page.setViewportSize({ ...WIDE, width });
+    // The servers of the diagram move to their new places.
+    await page.waitForTimeout(500);
+    assert.equal(await view.overflow(), 0, `${name} is wider than ${width} pixels`);
+    await save(`${name}-${width}`);
+  }
 }
 
 async function save(name) {
@@ -170,7 +180,46 @@ async function clients() {
   }
   await page.getByText("jobs/queue/").first().waitFor();
   await save("clients");
-  await page.emulateMedia({ colorScheme: "dark" });
-  await page.setViewportSize({ width: 360, height: 740 });
-  await save("clients-narrow");
+  await saveInBothWidths("clients");
+}
+
+async function views() {
+  const visit = async (name, hash, text) => {
+    await page.goto(`${demo.url}#/${hash}`);
+    await page.getByText(text).filter({ visible: true }).first().waitFor();
+    await saveInBothWidths(name);
+  };
+  const texts =
+    ["C:\\temp\\new", "\x1b[1mbold", "👩\u200d💻 設定", "می\u200cخواهم", "\u200fשלום, עולם!"];
+  for (const text of texts) await put(`text/${encodeURIComponent(text)}`, text);
+  for (const text of texts) await put("text/all", text);
+  await put("app/hosts", "[db]\r\nhost = db1.internal\r\nport = 5432\r\n");
+  await put("app/hosts", "[db]\r\nhost = db2.internal\r\nport = 5432");
+  await visit("usage", "usage", "All keys");
+  await visit("list", "keys?prefix=text/", "設定");
+  await visit("search", "keys?search=work", "worker-7");
+  await visit("key", "keys?prefix=text/&key=text/all", "Restore");
+  await page.goto(`${demo.url}#/keys?prefix=app/&key=app/hosts`);
+  await page.getByRole("listitem").filter({ hasText: "db1" }).getByText("Restore").click();
+  await saveInBothWidths("restore");
+  await view.button("Cancel").click();
+  await view.button("Delete").click();
+  await saveInBothWidths("delete");
+  await view.button("Cancel").click();
+  await view.button("Edit").click();
+  await page.keyboard.type("# mine\n");
+  await put("app/hosts", "theirs");
+  await view.button("Save").click();
+  await page.getByText("Not saved").waitFor();
+  await saveInBothWidths("conflict");
+  await visit("new-key", "keys?prefix=app/&action=new", "Back to the edit");
+  await page.getByText("Back to the edit").click();
+  await page.getByText("Overwrite revision").click();
+  await page.getByText("Saved.").waitFor();
+  await page.getByRole("link", { name: "Cluster", exact: true }).click();
+  await view.healthy();
+  await view.runChapter("A write is replicated", "set ana 4");
+  await saveInBothWidths("tutorial");
+  await view.open(view.client);
+  await saveInBothWidths("cluster");
 }
