@@ -40,11 +40,9 @@ impl Context {
         worker: &Rc<Worker>,
         mut head: Parts,
         query: Query,
-        envelope: Option<Envelope>,
     ) -> Result<Context, Error> {
         let header_bytes = head.headers.iter().map(|(name, it)| name.as_str().len() + it.len());
         let url_bytes = head.uri.path_and_query().map_or(0, |url| url.as_str().len());
-        let url_bytes = url_bytes + envelope.as_ref().map_or(0, Envelope::line_bytes);
         let bytes = REQUEST_BYTES + header_bytes.sum::<usize>() + 2 * url_bytes;
         let _reservation =
             worker.shared.requests.reserve(bytes).map_err(|_| Error::out_of_memory())?;
@@ -65,7 +63,7 @@ impl Context {
             call,
             query,
             headers: head.headers,
-            envelope,
+            envelope: None,
             read: Cell::new(None),
             _reservation,
         })

@@ -2,15 +2,20 @@
 //! be much longer than any URL that HTTP libraries and proxies accept.
 
 use bytes::Bytes;
-use http::{Method, StatusCode};
+use http::header::ORIGIN;
+use http::{HeaderMap, Method, StatusCode};
+use kvstore::service::Scope;
 
 use super::error::{Error, quoted};
 use super::write::unreadable;
 use crate::body::RequestBody;
-use crate::rpc::{Reservation, Worker};
+use crate::rpc::{Call, Reservation, Worker};
 
 /// Enough for the longest key with every byte percent-encoded, and for the longest cursor.
 const LINE_BYTES_MAX: usize = 8 << 20;
+
+/// With auth, a line that is longer than the limit of a URL is read only for a user.
+const ANONYMOUS_LINE_BYTES_MAX: usize = 64 << 10;
 
 /// The part of the body that was read to find the first line.
 pub(super) struct Envelope {
@@ -22,7 +27,18 @@ pub(super) struct Envelope {
 
 impl Envelope {
     /// Reads the first line. Its memory is reserved as it arrives.
-    pub(super) async fn read(worker: &Worker, body: &mut RequestBody) -> Result<Envelope, Error> {
+    pub(super) async fn read(
+        worker: &Worker,
+        call: &Call,
+        headers: &HeaderMap,
+        body: &mut RequestBody,
+    ) -> Result<Envelope, Error> {
+        // A browser sends a plain POST without a preflight, and with its client certificate. A page
+        // on another port of an allowed host could otherwise use it for a PUT or a DELETE.
+        if headers.contains_key(ORIGIN) && !headers.contains_key("x-requested-with") {
+            let message = "a page must send the header X-Requested-With to /v1/request";
+            return Err(Error::new(StatusCode::FORBIDDEN, "refused", message.to_owned()));
+        }
         let (mut line, mut reservation) = (Vec::new(), worker.shared.requests.empty());
         while let Some(chunk) = body.next_chunk().await.map_err(unreadable)? {
             let mut parts = chunk.splitn(2, |byte| *byte == b'\n');
@@ -34,8 +50,12 @@ impl Envelope {
                 );
                 return Err(Error::new(StatusCode::PAYLOAD_TOO_LARGE, "refused", message));
             }
+            if (line.len()..line.len() + part.len()).contains(&ANONYMOUS_LINE_BYTES_MAX) {
+                call.check_access(Scope::AnyUser).await?;
+            }
             line.extend_from_slice(part);
-            let bytes = line.capacity() + rest.map_or(0, <[u8]>::len);
+            // The parsed URL takes up to twice the size of the line.
+            let bytes = line.capacity() + 2 * line.len() + rest.map_or(0, <[u8]>::len);
             reservation.resize(bytes).map_err(|_| Error::out_of_memory())?;
             if let Some(rest) = rest {
                 let body_start = Bytes::copy_from_slice(rest);
@@ -44,10 +64,6 @@ impl Envelope {
         }
         // `curl -d @FILE` removes line breaks, which would append the value to the key.
         Err(invalid_line(&line))
-    }
-
-    pub(super) fn line_bytes(&self) -> usize {
-        self.line.len()
     }
 
     /// Returns the method, the path and the query of the inner request.

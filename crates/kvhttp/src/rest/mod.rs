@@ -81,7 +81,7 @@ pub(crate) fn head_too_large(bytes_max: u32) -> String {
 /// Identifies the caller of another request as the REST API would.
 pub(crate) async fn caller(worker: &Rc<Worker>, head: Parts) -> Option<Caller> {
     let query = url::Query::parse("", &[]).ok()?;
-    let context = Context::new(worker, head, query, None).await.ok()?;
+    let context = Context::new(worker, head, query).await.ok()?;
     Some(context.call.caller())
 }
 
@@ -116,7 +116,7 @@ pub(crate) async fn serve(
 
 async fn route(
     worker: &Rc<Worker>,
-    mut head: Parts,
+    head: Parts,
     body: &mut RequestBody,
 ) -> Result<Response<ResponseBody>, Error> {
     if head.method == Method::OPTIONS {
@@ -125,16 +125,17 @@ async fn route(
         return Ok(response);
     }
     let (mut route, mut key) = routes::find(&head.method, head.uri.path())?;
-    let mut query = url::Query::parse(head.uri.query().unwrap_or_default(), route.parameters)?;
-    let mut envelope = None;
+    let query = url::Query::parse(head.uri.query().unwrap_or_default(), route.parameters)?;
+    let mut context = Context::new(worker, head, query).await?;
     if matches!(route.endpoint, Endpoint::Envelope) {
-        let (method, path, text) = envelope.insert(Envelope::read(worker, body).await?).target()?;
+        let envelope = Envelope::read(worker, &context.call, &context.headers, body).await?;
+        let (method, path, query) = envelope.target()?;
         (route, key) = routes::find(&method, path)?;
-        query = url::Query::parse(text, route.parameters)?;
+        context.query = url::Query::parse(query, route.parameters)?;
+        context.envelope = Some(envelope);
         // The length includes the first line, so it is not that of a value.
-        head.headers.remove(CONTENT_LENGTH);
+        context.headers.remove(CONTENT_LENGTH);
     }
-    let mut context = Context::new(worker, head, query, envelope).await?;
     if matches!(route.endpoint, Endpoint::Watch | Endpoint::Events) {
         context.call = context.call.lasting().await;
     }

@@ -66,6 +66,11 @@ fn a_request_in_a_body_keeps_its_headers_and_limits_and_an_invalid_one_writes_no
     let line = "PUT /v1/kv/k\n";
     assert_eq!(failure(write("If-None-Match: *\r\n", line)), "412 condition_failed");
     assert_eq!(failure(write("Origin: http://other.test\r\n", line)), "403 refused");
+    // A browser sends this without a preflight, so even an allowed origin must not suffice.
+    let origin = format!("Host: {0}\r\nOrigin: http://{0}\r\n", server.address);
+    assert_eq!(failure(write(&origin, line)), "403 refused");
+    let from_script = origin + "X-Requested-With: a\r\nIf-None-Match: *\r\n";
+    assert_eq!(failure(write(&from_script, line)), "412 condition_failed");
     for body in ["", "\n", "PUT /v1/kv/k", "PUT /v1/kv/k HTTP/1.1\n", "POST /v1/request\n"] {
         assert_eq!(failure(write("", body)), "400 usage", "{body:?}");
     }
