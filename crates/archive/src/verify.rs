@@ -24,8 +24,8 @@ pub struct Findings {
     pub ranges: Vec<Range>,
     /// What is wrong with the other files.
     pub problems: Vec<FileError>,
-    /// The segments in an archive tier, and one such file of each base. They count as intact, unless
-    /// the latest state needs them.
+    /// The segments in an archive tier, and one such file of each base. They count as intact,
+    /// unless the latest state needs them.
     pub archived: Vec<FileError>,
 }
 

@@ -87,7 +87,8 @@ impl Answer for Listing<'_> {
         let range = |Range { bases, first, last, until_ms, .. }: &Range| {
             let bases = bases.iter().map(|base| {
                 let (revision, time) = (base.moment.revision.0, utc(base.moment.time_ms));
-                json!({ "revision": revision, "time": time, "recipients": base.recipients, "name": base.name() })
+                let (name, keys) = (base.name(), &base.recipients);
+                json!({ "revision": revision, "time": time, "recipients": keys, "name": name })
             });
             json!({
                 "from": moment_json(*first),
