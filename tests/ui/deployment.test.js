@@ -3,22 +3,36 @@
 import assert from "node:assert/strict";
 import { once } from "node:events";
 import { createServer, request } from "node:http";
+import { posix } from "node:path";
 import test from "node:test";
 
 import { ClusterView } from "./cluster-view.js";
 import { startCluster } from "./harness.js";
-import { hasTexts, openKeys, put, valueOf } from "./keys-page.js";
+import { callGateway, get, hasTexts, openKeys, put, putAll, valueOf } from "./keys-page.js";
 
 const PREFIX = "/tools/kv/";
 
 /**
- * Serves the cluster under `PREFIX`. Like nginx, it refuses a URL above 8 KiB. `strays` collects
- * the paths outside the prefix, and while `isDown` is set, writes get an error page.
+ * Rewrites a URL as nginx does if `proxy_pass` has a path: it decodes the path, merges slashes,
+ * resolves `.` and `..`, and encodes only what a path cannot contain. The query stays as it is.
+ */
+function normalize(url) {
+  const [, path, query] = url.match(/^([^?]*)(.*)$/);
+  const decode = (_, hex) => String.fromCharCode(parseInt(hex, 16));
+  const encode = (byte) => `%${Buffer.from(byte, "latin1").toString("hex")}`;
+  const resolved = posix.normalize(path.replace(/%([\da-f]{2})/gi, decode));
+  return resolved.replace(/[^!-~]|[#%?]/g, encode) + query;
+}
+
+/**
+ * Serves the cluster under `PREFIX`. Like nginx, it normalizes paths, and refuses a URL above
+ * 8 KiB. `strays` collects the paths outside the prefix, and while `isDown` is set, writes get an
+ * error page.
  */
 async function startProxy(t, cluster) {
   const proxy = { strays: [], isDown: false };
   const server = createServer({ maxHeaderSize: 8192 }, (incoming, response) => {
-    const { url, method, headers } = incoming;
+    const [url, { method, headers }] = [normalize(incoming.url), incoming];
     if (!url.startsWith(PREFIX)) {
       proxy.strays.push(url);
       return response.writeHead(404).end();
@@ -65,6 +79,34 @@ test("every view works behind a reverse proxy with a path prefix", async (t) => 
   await sees(/requests and .* per second/);
   await visit("Cluster");
   await new ClusterView(page).says(/^s1 leads term/);
+  assert.deepEqual(proxy.strays, []);
+});
+
+test("a proxy that normalizes paths does not change which key is written", async (t) => {
+  const cluster = await startCluster(t);
+  const proxy = await startProxy(t, cluster);
+  const bystanders = ["a/b", "d", "prod"];
+  await putAll(cluster, bystanders.map((key) => [key, "untouched"]));
+  const { value, field, button, sees } = await openKeys(t, proxy);
+  for (const key of ["/d", "a//b", "tmp/../prod", "./d/", ".", "..", "%2F%64?x;y#z+ \\é"]) {
+    await button("New key").click();
+    await field("Key").fill(key);
+    await field("Value").fill("1");
+    await button("Create").click();
+    await hasTexts(value, ["1"]);
+    await button("Edit").click();
+    await field("Value").fill("2");
+    await button("Save").click();
+    await hasTexts(value, ["2"]);
+    assert.equal(await valueOf(cluster, key), "2");
+    await button("Delete").click();
+    await button("Delete key").click();
+    await sees("Deleted.");
+    assert.equal(await get(cluster, key), null);
+  }
+  const { kvs } = await callGateway(cluster, "kv/range", { key: "AA==", range_end: "AA==" });
+  const remaining = kvs.map((it) => [atob(it.key), atob(it.value)]);
+  assert.deepEqual(remaining, bystanders.map((key) => [key, "untouched"]));
   assert.deepEqual(proxy.strays, []);
 });
 

@@ -4,6 +4,9 @@ import assert from "node:assert/strict";
 
 import { eventually, openPage } from "./harness.js";
 
+/** The URL of the page's writes, except updates of a key with a lease. */
+export const WRITES = "**/v1/request";
+
 /** Opens the Keys view at `query`. */
 export async function openKeys(t, cluster, query = "", options = {}) {
   const page = await openPage(t, `${cluster.url}#/keys?${query}`, options);
@@ -52,7 +55,7 @@ export async function holdNextWrite(page, action) {
     globalThis.setTimeout = (callback, ms) => original(callback, ms === 15_000 ? 600_000 : ms);
   });
   let held;
-  await page.route("**/v1/kv/*", (route) => (held = route), { times: 1 });
+  await page.route(WRITES, (route) => (held = route), { times: 1 });
   await action();
   await eventually(() => held, "the write");
   const json = { error: { kind: "no_leader", message: "there is no leader" } };

@@ -5,7 +5,7 @@ import { readFile } from "node:fs/promises";
 import test from "node:test";
 
 import { eventually, startCluster } from "./harness.js";
-import { callGateway, get, hasTexts, openKeys, put, putAll } from "./keys-page.js";
+import { WRITES, callGateway, get, hasTexts, openKeys, put, putAll } from "./keys-page.js";
 
 const MARKUP = "<img src=x onerror=alert(1)>";
 
@@ -153,7 +153,7 @@ test("a write without a response is reported as unknown, and is applied once", a
   await put(cluster, "a", "1");
   const { page, value, field, button, sees } = await openKeys(t, cluster, "key=a");
   const loseResponse = (route) => route.fetch().then(() => route.abort());
-  await page.route("**/v1/kv/a", loseResponse, { times: 1 });
+  await page.route(WRITES, loseResponse, { times: 1 });
   await button("Edit").click();
   await field("Value").fill("2");
   await button("Save").click();
@@ -161,7 +161,7 @@ test("a write without a response is reported as unknown, and is applied once", a
 
   // A retry that is refused says nothing about the first attempt.
   const respondOnce = (status, json) =>
-    page.route("**/v1/kv/a", (route) => route.fulfill({ status, json }), { times: 1 });
+    page.route(WRITES, (route) => route.fulfill({ status, json }), { times: 1 });
   const noLeader = { error: { kind: "no_leader", message: "no leader" } };
   await respondOnce(503, noLeader);
   await button("Save").click();

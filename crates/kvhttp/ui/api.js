@@ -236,8 +236,7 @@ async function send(path, { method = "GET", headers: extra, body, signal }, sent
   // Without this header, a 401 makes the browser show a password dialog of its own.
   const headers = new Headers({ ...extra, "X-Requested-With": "kvctl" });
   if (sentToken !== null) headers.set("Authorization", `Bearer ${sentToken}`);
-  // `v1/request` takes the URL in the body. A browser would also remove the keys `.` and `..`.
-  const [url, init] = path.length > PATH_LENGTH_MAX || /^v1\/kv\/(%2E){1,2}(\?|$)/.test(path)
+  const [url, init] = needsEnvelope(path)
     ? ["v1/request", { method: "POST", body: new Blob([`${method} /${path}\n`, body ?? ""]) }]
     : [path, { method, body }];
   // A client certificate is sent only with `credentials`.
@@ -246,6 +245,16 @@ async function send(path, { method = "GET", headers: extra, body, signal }, sent
   setConnected(true);
   if (!response.ok) throw errorFrom(response.status, await response.text());
   return response;
+}
+
+/**
+ * Whether the URL must be sent in the body of `POST v1/request`. A key is never safe in a path:
+ * browsers resolve `.` and `..`, and proxies also decode escapes and merge slashes, which names
+ * another key. Neither rewrites a query, so a key in a query only has to be short enough.
+ * @param {string} path
+ */
+function needsEnvelope(path) {
+  return path.startsWith("v1/kv/") || path.length > PATH_LENGTH_MAX;
 }
 
 /**

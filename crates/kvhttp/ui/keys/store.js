@@ -203,7 +203,11 @@ function query(parameters) {
   return present.map(([name, value]) => `${name}=${percentEncode(value)}`).join("&");
 }
 
-/** @param {Bytes} key */
+/**
+ * api.js sends this path in the body of a request, where no browser or proxy can rewrite it.
+ * The server refuses the dot segments `.` and `..` unless they are encoded.
+ * @param {Bytes} key
+ */
 function keyPath(key) {
   return `v1/kv/${/^\.\.?$/.test(key) ? "%2E".repeat(key.length) : percentEncode(key)}`;
 }
