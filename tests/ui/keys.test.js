@@ -103,20 +103,28 @@ test("a conflict shows the other value, and keeps the draft", async (t) => {
   assert.equal(String((await get(cluster, "a")).value), "mine");
 });
 
-test("escapes apply to typed backslashes, and leave stored ones alone", async (t) => {
+test("turning escapes on or off keeps the bytes", async (t) => {
   const cluster = await startCluster(t);
-  await putAll(cluster, [["plain", "a"], ["path", "C:\\new"]]);
-  const { page, open, button, sees } = await openKeys(t, cluster);
-  for (const [key, typed, saved] of [["plain", "\\xff", "\xffa"], ["path", "x", "xC:\\new"]]) {
-    await open(key);
-    await hasTexts(page.locator(".key-title"), [key]);
-    await button("Edit").click();
-    await page.keyboard.type(typed);
-    await page.getByLabel("Use escapes").check();
+  await put(cluster, "a", "");
+  const { page, field, button, sees } = await openKeys(t, cluster, "key=a");
+  const escapes = page.getByLabel("Use escapes");
+  const savesAs = async (bytes) => {
     await button("Save").click();
     await sees("Saved.");
-    assert.deepEqual((await get(cluster, key)).value, Buffer.from(saved, "latin1"));
-  }
+    assert.deepEqual((await get(cluster, "a")).value, Buffer.from(bytes, "latin1"));
+  };
+  await button("Edit").click();
+  await field("Value").fill("C:\\temp\\new");
+  await escapes.check();
+  await sees("Each backslash was doubled");
+  await escapes.uncheck();
+  assert.equal(await field("Value").inputValue(), "C:\\temp\\new");
+  await savesAs("C:\\temp\\new");
+
+  await button("Edit").click();
+  await escapes.check();
+  await field("Value").fill(`${await field("Value").inputValue()}\\xff`);
+  await savesAs("C:\\temp\\new\xff");
 });
 
 test("an edit keeps the TTL, line endings and binary bytes", async (t) => {

@@ -10,7 +10,6 @@ import { InputError, escapeValue, fromText, toText, unescapeValue } from "./byte
  * @typedef {object} Encoded
  * @property {string} text
  * @property {"text" | "crlf" | "escaped"} encoding
- * @property {boolean} hadBackslash Whether the text had one before the user began to type.
  */
 
 /** A larger text area responds too slowly to typing. An escape has four characters per byte. */
@@ -32,11 +31,10 @@ export function isSmallEnoughToEdit(value) {
 export function encode(value) {
   const text = plainText(value);
   if (text === null) return escaped(value);
-  const hadBackslash = text.includes("\\");
-  if (!text.includes("\r")) return { text, encoding: "text", hadBackslash };
+  if (!text.includes("\r")) return { text, encoding: "text" };
   const isMixed = /[\r\n]/.test(text.replaceAll("\r\n", ""));
   if (isMixed) return escaped(value);
-  return { text: text.replaceAll("\r\n", "\n"), encoding: "crlf", hadBackslash };
+  return { text: text.replaceAll("\r\n", "\n"), encoding: "crlf" };
 }
 
 /** @param {Encoded} encoded */
@@ -46,7 +44,7 @@ export function decode({ text, encoding }) {
 }
 
 /**
- * Turns escapes on or off. The note tells the user about a change of the text.
+ * Turns escapes on or off. This changes the text, and never the bytes that it stands for.
  * @param {Encoded} current
  * @returns {{encoded: Encoded, note?: string}}
  */
@@ -58,10 +56,6 @@ export function switchEscapes(current) {
     throw new InputError("This value needs escapes: it is binary, or mixes line endings.");
   }
   const encoded = escaped(value);
-  // Backslashes that the user has just typed are meant as escapes. Earlier ones are data.
-  if (!current.hadBackslash) {
-    return { encoded: { ...encoded, text: encoded.text.replaceAll("\\\\", "\\") } };
-  }
   if (!value.includes("\\")) return { encoded };
   return { encoded, note: "Each backslash was doubled, so that the value stays the same." };
 }
@@ -71,7 +65,7 @@ export function switchEscapes(current) {
  * @returns {Encoded}
  */
 function escaped(value) {
-  return { text: escapeValue(value), encoding: "escaped", hadBackslash: value.includes("\\") };
+  return { text: escapeValue(value), encoding: "escaped" };
 }
 
 /** @param {Bytes} value */
