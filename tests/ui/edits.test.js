@@ -155,3 +155,26 @@ test("the notice of a write goes away with the next action or change", async (t)
   await hasTexts(value, ["again"]);
   await isGone("Deleted.");
 });
+
+test("a conflict offers only the write that can succeed", async (t) => {
+  const { cluster, page, value, button, sees } = await beginEdit(t, "mine");
+  const overwrites = async (label, revision, expected) => {
+    await put(cluster, "a", "theirs");
+    await button(label).click();
+    await sees("the key has changed");
+    assert.equal(await button(label).count(), 0);
+    await page.keyboard.press("Tab");
+    assert.equal(await page.locator(".editor :focus").count(), 1);
+    await button(`Overwrite revision ${revision}`).click();
+    await hasTexts(value, [expected]);
+  };
+  await overwrites("Save", 3, "mine");
+  await button("Restore revision 2").click();
+  await overwrites("Restore value", 5, "old");
+
+  await button("Delete").click();
+  await cluster.kvctl("del", "a");
+  await button("Delete key").click();
+  await sees("It is deleted now.");
+  await hasTexts(page.locator(".editor button:visible"), ["Cancel"]);
+});

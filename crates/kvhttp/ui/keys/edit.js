@@ -5,7 +5,7 @@
 //   open ── submit ──> sending ──> applied ── the next action ──> closed
 //                        ├──> open       applied, but the user has typed more in the meantime
 //                        ├──> failed     submit or cancel, as in `open`
-//                        └──> conflict   the same, or overwrite
+//                        └──> conflict   overwrite or cancel
 //
 // Every write is conditional on `base`. So it never replaces a value that the user has not seen,
 // and is safe to retry after an unknown outcome.
@@ -87,6 +87,14 @@ export class Edit {
     return intent.kind !== "delete" || state.current !== null;
   }
 
+  /** Whether a write can succeed. After a conflict, one that is based on `base` cannot. */
+  get canSubmit() {
+    const { state, base } = this;
+    if (state.phase !== "conflict") return state.phase === "open" || state.phase === "failed";
+    // A retry reads the other version again, and a new key can get another name.
+    return state.current === undefined || (base === null && !this.canOverwrite);
+  }
+
   /**
    * Marks the edit as shown until `signal` is aborted. An untouched edit then closes.
    * @param {AbortSignal} signal
@@ -110,14 +118,30 @@ export class Edit {
     try {
       const { encoded, note } = switchEscapes(this.draft);
       this.draft = { ...this.draft, ...encoded };
-      this.#enter({ phase: "open", note });
+      this.#enter(this.state.phase === "conflict" ? this.state : { phase: "open", note });
     } catch (error) {
       this.#fail(error);
     }
   }
 
-  async submit() {
-    if (!["open", "failed", "conflict"].includes(this.state.phase)) return;
+  submit() {
+    if (this.canSubmit) void this.#send();
+  }
+
+  /** Submits again, based on the version that the conflict has shown. */
+  overwrite() {
+    if (this.state.phase !== "conflict" || this.state.current === undefined) return;
+    this.base = this.state.current;
+    void this.#send();
+  }
+
+  /** A write that was sent cannot be recalled, so its edit stays until the outcome is known. */
+  cancel() {
+    const isSent = this.state.phase === "sending";
+    this.#enter(isSent ? { phase: "sending", triedToCancel: true } : { phase: "closed" });
+  }
+
+  async #send() {
     const [{ intent, key }, sent] = [this, this.draft];
     this.#enter({ phase: "sending", triedToCancel: false });
     try {
@@ -135,19 +159,6 @@ export class Edit {
       this.#fail(error);
     }
     editEvents.dispatchEvent(new Event("response"));
-  }
-
-  /** Submits again, based on the version that the conflict has shown. */
-  overwrite() {
-    if (this.state.phase !== "conflict" || this.state.current === undefined) return;
-    this.base = this.state.current;
-    void this.submit();
-  }
-
-  /** A write that was sent cannot be recalled, so its edit stays until the outcome is known. */
-  cancel() {
-    const isSent = this.state.phase === "sending";
-    this.#enter(isSent ? { phase: "sending", triedToCancel: true } : { phase: "closed" });
   }
 
   /** @param {Bytes} value */

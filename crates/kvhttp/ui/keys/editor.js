@@ -31,7 +31,7 @@ const HINTS = {
 export class Editor {
   /** @type {State | null} The state that `#outcome` shows. */
   #rendered = null;
-  #outcome = el("div", { class: "stack outcome", role: "alert" });
+  #outcome = el("div", { class: "stack outcome", role: "alert", tabindex: -1 });
   #cancel = el("button", { type: "button", onclick: () => this.edit.cancel() }, "Cancel");
   #submit = el("button", { class: "primary", title: "Ctrl+Enter" });
 
@@ -44,7 +44,7 @@ export class Editor {
       : intent.kind === "restore" ? restoreFields(edit, intent.version) : textFields(edit);
     const onsubmit = (/** @type {SubmitEvent} */ event) => {
       event.preventDefault();
-      void edit.submit();
+      edit.submit();
     };
     const onkeydown = (/** @type {KeyboardEvent} */ event) => this.#onKeyDown(event);
     this.element = el("form", { class: "stack editor", onsubmit, onkeydown },
@@ -62,9 +62,13 @@ export class Editor {
   }
 
   render() {
-    const { state } = this.edit;
+    const { state, canSubmit } = this.edit;
+    const isSending = state.phase === "sending";
+    const hadFocus = document.activeElement === this.#submit;
     setText(this.#submit, this.fields.render());
-    setAttributes(this.#submit, { "aria-disabled": state.phase === "sending" && "true" });
+    setAttributes(this.#submit, {
+      hidden: !canSubmit && !isSending, "aria-disabled": isSending && "true",
+    });
     // A live region announces each replacement, so typing must not cause one.
     if (state === this.#rendered) return;
     this.#rendered = state;
@@ -72,6 +76,8 @@ export class Editor {
     this.#outcome.replaceChildren(
       ...(text ? [el("p", { class: `notice ${tone}` }, text)] : []),
       ...(state.phase === "conflict" ? this.#conflictParts(state) : []));
+    // The focus moves to no other button, so that a second Enter neither overwrites nor discards.
+    if (hadFocus && this.#submit.hidden) this.#outcome.focus();
   }
 
   /** @param {State & {phase: "conflict"}} state */
@@ -86,8 +92,8 @@ export class Editor {
     const verb = edit.intent.kind === "delete" ? "Delete" : "Overwrite";
     const label = current ? `${verb} revision ${current.modRevision}` : "Create again";
     const onclick = () => {
-      this.#submit.focus();
       edit.overwrite();
+      this.#submit.focus();
     };
     const button = el("button", { type: "button", class: "danger", onclick }, label);
     return [...parts, el("div", { class: "row" }, button)];
