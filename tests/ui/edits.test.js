@@ -4,7 +4,9 @@ import assert from "node:assert/strict";
 import test from "node:test";
 
 import { eventually, nextDialog, startCluster } from "./harness.js";
-import { get, hasTexts, holdNextWrite, openKeys, put, putAll, valueOf } from "./keys-page.js";
+import {
+  callGateway, get, hasTexts, holdNextWrite, openKeys, put, putAll, valueOf,
+} from "./keys-page.js";
 
 /** Opens the key `a` for editing, and types `text`. */
 async function beginEdit(t, text) {
@@ -177,4 +179,28 @@ test("a conflict offers only the write that can succeed", async (t) => {
   await button("Delete key").click();
   await sees("It is deleted now.");
   await hasTexts(page.locator(".editor button:visible"), ["Cancel"]);
+});
+
+test("a key whose lease has ended during an edit can get a TTL again", async (t) => {
+  const cluster = await startCluster(t);
+  await cluster.kvctl("set", "a", "old", "--ttl", "1h");
+  const { page, field, button, sees } = await openKeys(t, cluster, "key=a");
+  const saveAfterExpiry = async () => {
+    await button("Edit").click();
+    await field("Value").fill("mine");
+    assert.ok(await field("TTL").isHidden());
+    await callGateway(cluster, "lease/revoke", { ID: (await get(cluster, "a")).lease });
+    await button("Save").click();
+    await sees("It never expires unless you enter a TTL.");
+    await page.locator(".facts").waitFor({ state: "hidden" });
+  };
+  await saveAfterExpiry();
+  await field("TTL").fill("2h");
+  await button("Create again").click();
+  await sees(/ of 2h/);
+
+  await saveAfterExpiry();
+  await button("Create again").click();
+  await hasTexts(page.locator(".facts dd:visible").last(), ["none"]);
+  assert.equal((await get(cluster, "a")).lease, undefined);
 });

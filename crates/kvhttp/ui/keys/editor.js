@@ -121,13 +121,14 @@ function textFields(edit) {
   const text = el("textarea", { rows: 10, oninput, ...VERBATIM });
   const escapes = el("input", { type: "checkbox", onchange: () => edit.toggleEscapes() });
   const hint = el("p", { class: "muted hint" });
+  const ttlField = el("label", { class: "field" }, "TTL", ttl);
   return {
     element: el("div", { class: "stack" },
       isNew && el("label", { class: "field" }, "Key", name),
       el("label", { class: "field" }, "Value", text),
       el("label", { class: "row" }, escapes, "Use escapes, for binary data"),
       hint,
-      isNew && el("label", { class: "field" }, "TTL", ttl)),
+      ttlField),
     render() {
       const { draft, base, state } = edit;
       // An assignment would move the caret, and end the browser's undo history.
@@ -136,8 +137,11 @@ function textFields(edit) {
       if (text.value !== draft.text) text.value = draft.text;
       escapes.checked = draft.encoding === "escaped";
       escapes.disabled = state.phase === "sending";
-      name.readOnly = ttl.readOnly = state.phase === "sending" || base !== null;
-      setText(hint, `${HINTS[draft.encoding]} ${leaseHint(replacedBy(edit))}`.trim());
+      name.readOnly = state.phase === "sending" || base !== null;
+      ttl.readOnly = state.phase === "sending";
+      // Only a write that creates the key can set a TTL.
+      ttlField.hidden = replacedBy(edit) !== null;
+      setText(hint, `${HINTS[draft.encoding]} ${ttlHint(edit)}`.trim());
       return base ? "Save" : "Create";
     },
     focus() {
@@ -162,7 +166,7 @@ function restoreFields(edit, version) {
     if (replaced !== compared) {
       compared = replaced;
       const effect = replaced
-        ? `It replaces revision ${replaced.modRevision}. ${leaseHint(replaced)}`
+        ? `It replaces revision ${replaced.modRevision}. ${ttlHint(edit)}`
         : "The key is created again, without a TTL.";
       const question = `Restore the value of revision ${version.modRevision}? ${effect}`;
       element.replaceChildren(
@@ -195,7 +199,14 @@ function replacedBy({ state, base, canOverwrite }) {
   return state.phase === "conflict" && canOverwrite ? state.current ?? null : base;
 }
 
-/** @param {Entry | null} replaced */
-function leaseHint(replaced) {
-  return replaced?.lease ? "The key keeps its TTL." : "";
+/**
+ * Says which TTL the key has after the write, wherever the user could expect another.
+ * @param {Edit} edit
+ */
+function ttlHint(edit) {
+  const [{ intent, base, draft }, replaced] = [edit, replacedBy(edit)];
+  if (replaced?.lease) return "The key keeps its TTL.";
+  if (replaced) return base?.lease || draft.ttl ? "The key has no TTL now, and gets none." : "";
+  if (intent.kind === "new") return "";
+  return "The key is created again. It never expires unless you enter a TTL.";
 }
