@@ -5,7 +5,7 @@ import test from "node:test";
 
 import { eventually, nextDialog, startCluster } from "./harness.js";
 import {
-  callGateway, get, hasTexts, holdNextWrite, openKeys, put, putAll, valueOf,
+  callGateway, get, hasTexts, holdNextWrite, loseNextResponse, openKeys, put, putAll, valueOf,
 } from "./keys-page.js";
 
 /** Opens the key `a` for editing, and types `text`. */
@@ -15,6 +15,18 @@ async function beginEdit(t, text) {
   const keys = await openKeys(t, cluster, "key=a");
   await keys.button("Edit").click();
   await keys.field("Value").fill(text);
+  return { cluster, ...keys };
+}
+
+/** Creates the key `a`, and loses the response. */
+async function createWithoutResponse(t) {
+  const cluster = await startCluster(t);
+  const keys = await openKeys(t, cluster, "action=new");
+  await keys.field("Key").fill("a");
+  await keys.field("Value").fill("one");
+  await loseNextResponse(keys.page);
+  await keys.button("Create").click();
+  await keys.sees("The outcome is unknown");
   return { cluster, ...keys };
 }
 
@@ -203,4 +215,36 @@ test("a key whose lease has ended during an edit can get a TTL again", async (t)
   await button("Create again").click();
   await hasTexts(page.locator(".facts dd:visible").last(), ["none"]);
   assert.equal((await get(cluster, "a")).lease, undefined);
+});
+
+test("a new key can overwrite what its earlier attempt may have saved", async (t) => {
+  const { cluster, page, value, field, button } = await createWithoutResponse(t);
+  await field("Value").fill("one two");
+  await button("Create").click();
+  await hasTexts(page.locator(".editor pre"), ["one"]);
+  await button("Overwrite revision 2").click();
+  await hasTexts(value, ["one two"]);
+  assert.equal(await valueOf(cluster, "a"), "one two");
+});
+
+test("renaming a new key with an unknown outcome names the earlier key", async (t) => {
+  const { cluster, page, field, button, sees } = await createWithoutResponse(t);
+  const warning = "An earlier attempt may have created “a”.";
+  await put(cluster, "taken", "theirs");
+  await field("Key").fill("b");
+  await sees(warning);
+  assert.equal(await page.getByText("It is safe to try again").count(), 0);
+
+  // The offer to overwrite belongs to the earlier key alone.
+  await field("Key").fill("a");
+  await button("Create").click();
+  await button("Overwrite revision 2").waitFor();
+  await field("Key").fill("taken");
+  await button("Create").click();
+  await sees(`Not saved: the key already exists. ${warning}`);
+  assert.equal(await page.getByRole("button", { name: "Overwrite" }).count(), 0);
+
+  await field("Key").fill("b");
+  await button("Create").click();
+  await sees(`Saved. ${warning}`);
 });

@@ -3,6 +3,7 @@
 import assert from "node:assert/strict";
 
 import { eventually, openPage } from "./harness.js";
+import { TIMEOUT_MS } from "./servers.js";
 
 /** The URL of the page's writes, except updates of a key with a lease. */
 export const WRITES = "**/v1/request";
@@ -60,6 +61,12 @@ export async function holdNextWrite(page, action) {
   await eventually(() => held, "the write");
   const json = { error: { kind: "no_leader", message: "there is no leader" } };
   return { release: () => held.continue(), refuse: () => held.fulfill({ status: 503, json }) };
+}
+
+/** Lets the server apply the next write, whose response then does not reach the page. */
+export function loseNextResponse(page) {
+  const lose = (route) => route.fetch({ timeout: TIMEOUT_MS }).then(() => route.abort());
+  return page.route(WRITES, lose, { times: 1 });
 }
 
 /** Sets keys, which are strings or buffers, in one transaction. */

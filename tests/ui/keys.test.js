@@ -5,7 +5,9 @@ import { readFile } from "node:fs/promises";
 import test from "node:test";
 
 import { eventually, startCluster } from "./harness.js";
-import { WRITES, callGateway, get, hasTexts, openKeys, put, putAll } from "./keys-page.js";
+import {
+  WRITES, callGateway, get, hasTexts, loseNextResponse, openKeys, put, putAll,
+} from "./keys-page.js";
 
 const MARKUP = "<img src=x onerror=alert(1)>";
 
@@ -160,8 +162,7 @@ test("a write without a response is reported as unknown, and is applied once", a
   const cluster = await startCluster(t);
   await put(cluster, "a", "1");
   const { page, value, field, button, sees } = await openKeys(t, cluster, "key=a");
-  const loseResponse = (route) => route.fetch().then(() => route.abort());
-  await page.route(WRITES, loseResponse, { times: 1 });
+  await loseNextResponse(page);
   await button("Edit").click();
   await field("Value").fill("2");
   await button("Save").click();

@@ -49,8 +49,8 @@ export class Edit {
   state = { phase: "open" };
   /** Whether a panel shows this edit. */
   isShown = false;
-  /** An earlier attempt has an unknown outcome. A retry that fails does not undo it. */
-  mayBeApplied = false;
+  /** @type {Set<Bytes>} The keys of attempts with an unknown outcome. A new key can be renamed. */
+  #uncertainKeys = new Set();
   /** @type {Draft} The draft that contains no work of the user. */
   #clean;
 
@@ -72,6 +72,16 @@ export class Edit {
     return this.intent.kind === "new" ? keyFromField(this.draft.name) : this.intent.key;
   }
 
+  /** Whether an earlier attempt may have written this key. A retry that fails does not undo it. */
+  get mayBeApplied() {
+    return this.#uncertainKeys.has(this.key);
+  }
+
+  /** The earlier names of a new key, under which it may have been created. */
+  get earlierKeys() {
+    return [...this.#uncertainKeys].filter((it) => it !== this.key);
+  }
+
   /** Whether closing the edit would lose text, or an outcome that the user should see. */
   get hasWork() {
     const { phase } = this.state;
@@ -83,7 +93,7 @@ export class Edit {
   get canOverwrite() {
     const { state, intent, base } = this;
     if (state.phase !== "conflict" || state.current === undefined) return false;
-    if (intent.kind === "new") return base !== null;
+    if (intent.kind === "new") return base !== null || this.mayBeApplied;
     return intent.kind !== "delete" || state.current !== null;
   }
 
@@ -110,8 +120,10 @@ export class Edit {
 
   /** @param {Pick<Draft, "name" | "ttl" | "text">} fields */
   type(fields) {
+    const { key } = this;
     this.draft = { ...this.draft, ...fields };
-    this.#enter(this.state);
+    // A failure or a conflict says nothing about another key.
+    this.#enter(this.key === key ? this.state : { phase: "open" });
   }
 
   toggleEscapes() {
@@ -177,7 +189,8 @@ export class Edit {
     if (isSameDraft(this.draft, sent)) {
       return this.#enter({ phase: "applied", written, triedToCancel });
     }
-    [this.base, this.#clean, this.mayBeApplied] = [written.entry, sent, false];
+    [this.base, this.#clean] = [written.entry, sent];
+    this.#uncertainKeys.delete(this.key);
     const note = `Revision ${written.revision} has the text that was sent. ` +
       "What you have typed since is not saved yet.";
     this.#enter({ phase: "open", note });
@@ -186,7 +199,7 @@ export class Edit {
   /** @param {unknown} error */
   #fail(error) {
     if (!(error instanceof ApiError || error instanceof InputError)) throw error;
-    this.mayBeApplied ||= isOutcomeUnknown(error);
+    if (isOutcomeUnknown(error)) this.#uncertainKeys.add(this.key);
     this.#enter({ phase: "failed", error });
   }
 

@@ -29,8 +29,8 @@ const HINTS = {
 };
 
 export class Editor {
-  /** @type {State | null} The state that `#outcome` shows. */
-  #rendered = null;
+  /** @type {State | string} The conflict or the text that `#outcome` shows. */
+  #rendered = "";
   #outcome = el("div", { class: "stack outcome", role: "alert", tabindex: -1 });
   #cancel = el("button", { type: "button", onclick: () => this.edit.cancel() }, "Cancel");
   #submit = el("button", { class: "primary", title: "Ctrl+Enter" });
@@ -69,10 +69,11 @@ export class Editor {
     setAttributes(this.#submit, {
       hidden: !canSubmit && !isSending, "aria-disabled": isSending && "true",
     });
-    // A live region announces each replacement, so typing must not cause one.
-    if (state === this.#rendered) return;
-    this.#rendered = state;
     const { tone, text } = outcomeOf(this.edit);
+    const shown = state.phase === "conflict" ? state : text;
+    // A live region announces each replacement, so typing must not cause one.
+    if (shown === this.#rendered) return;
+    this.#rendered = shown;
     this.#outcome.replaceChildren(
       ...(text ? [el("p", { class: `notice ${tone}` }, text)] : []),
       ...(state.phase === "conflict" ? this.#conflictParts(state) : []));

@@ -1,8 +1,10 @@
 // Puts the state of an edit into words, for its form and for the list of pending edits.
 
 import { ApiError } from "../api.js";
+import { cut, keyToField } from "./bytes.js";
 import { isOutcomeUnknown } from "./store.js";
 
+/** @import { Bytes } from "./bytes.js" */
 /** @import { Edit, State } from "./edit.js" */
 
 /** @typedef {{tone: "" | "ok" | "warn" | "danger", text: string}} Outcome */
@@ -18,12 +20,32 @@ const WORDS = {
 
 const TOO_LATE = "The write was already sent, so it";
 
+const NAME_BYTES_MAX = 200;
+
 /**
  * The text is empty if there is nothing to tell.
  * @param {Edit} edit
  * @returns {Outcome}
  */
 export function outcomeOf(edit) {
+  const [{ tone, text }, { earlierKeys }] = [latestOutcome(edit), edit];
+  if (earlierKeys.length === 0) return { tone, text };
+  const names = earlierKeys.map(quoted).join(" and ");
+  const warning = `An earlier attempt may have created ${names}. Check, and delete it if needed.`;
+  return { tone: tone === "danger" ? tone : "warn", text: `${text} ${warning}`.trim() };
+}
+
+/** @param {Bytes} key */
+function quoted(key) {
+  const shown = cut(key, NAME_BYTES_MAX);
+  return `“${keyToField(shown)}${shown === key ? "" : "…"}”`;
+}
+
+/**
+ * @param {Edit} edit
+ * @returns {Outcome}
+ */
+function latestOutcome(edit) {
   const [{ state }, { doing, done }] = [edit, WORDS[edit.intent.kind]];
   switch (state.phase) {
     case "open":
