@@ -248,3 +248,21 @@ test("renaming a new key with an unknown outcome names the earlier key", async (
   await button("Create").click();
   await sees(`Saved. ${warning}`);
 });
+
+test("the warning that a cancelled write was applied stays until it is dismissed", async (t) => {
+  const { page, value, pending, open, field, button } = await beginEdit(t, "mine");
+  const warning = pending.getByText("could not be cancelled");
+  const write = await holdNextWrite(page, () => button("Save").click());
+  await button("Cancel").click();
+  await open("b");
+  await hasTexts(value, ["other"]);
+  await button("Edit").click();
+  await write.release();
+  await warning.waitFor();
+  await page.keyboard.type("more ");
+  await field("Value").click();
+  assert.ok(await warning.isVisible());
+  await button("Dismiss").click();
+  await hasTexts(pending, []);
+  assert.equal(await field("Value").inputValue(), "more other");
+});

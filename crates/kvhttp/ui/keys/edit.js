@@ -2,7 +2,7 @@
 // file has no DOM: the form (editor.js), its notice (outcome.js) and the list of edits that are out
 // of sight (pending.js) are derived from it. An edit outlives its form, so a link loses nothing.
 //
-//   open ── submit ──> sending ──> applied ── the next action ──> closed
+//   open ── submit ──> sending ──> applied ── the next action, or Dismiss ──> closed
 //                        ├──> open       applied, but the user has typed more in the meantime
 //                        ├──> failed     submit or cancel, as in `open`
 //                        └──> conflict   overwrite or cancel

@@ -26,8 +26,16 @@ export function pendingEdits() {
 function closeApplied(event) {
   if (event instanceof KeyboardEvent && event.repeat) return;
   for (const edit of edits) {
-    if (edit.state.phase === "applied") edit.cancel();
+    if (edit.state.phase !== "applied") continue;
+    // A user who is typing or working elsewhere may not have seen a warning yet.
+    const isSeen = edit.isShown && event.type === "click";
+    if (isSeen || !isWarning(edit)) edit.cancel();
   }
+}
+
+/** @param {Edit} edit */
+function isWarning(edit) {
+  return outcomeOf(edit).tone === "warn";
 }
 
 /** @param {Edit} edit */
@@ -36,12 +44,15 @@ function row(edit) {
   const target = prefix === null ? { prefix: folderOf(key), key } : { prefix, action: "new" };
   const link = el("a", { href: href(target) }, "Back to the edit");
   const outcome = el("span");
-  const element = el("li", {}, key === "" ? el("i", {}, "New key") : keyName(key), outcome, link);
+  const dismiss = el("button", { class: "small", onclick: () => edit.cancel() }, "Dismiss");
+  const name = key === "" ? el("i", {}, "New key") : keyName(key);
+  const element = el("li", {}, name, outcome, link, dismiss);
   const update = () => {
     const { tone, text } = outcomeOf(edit);
     setText(outcome, text || "Not saved yet.");
     setAttributes(element, { class: `notice ${tone || "accent"}` });
     setAttributes(link, { hidden: !edit.hasWork });
+    setAttributes(dismiss, { hidden: edit.hasWork || !isWarning(edit) });
   };
   return { element, update };
 }
