@@ -5,7 +5,7 @@ import test from "node:test";
 
 import { eventually, nextDialog, startCluster } from "./harness.js";
 import {
-  callGateway, get, hasTexts, holdNextWrite, loseNextResponse, openKeys, put, putAll, valueOf,
+  WRITES, callGateway, get, hasTexts, holdNextWrite, loseNextResponse, openKeys, put, putAll, valueOf,
 } from "./keys-page.js";
 
 /** Opens the key `a` for editing, and types `text`. */
@@ -265,4 +265,25 @@ test("the warning that a cancelled write was applied stays until it is dismissed
   await button("Dismiss").click();
   await hasTexts(pending, []);
   assert.equal(await field("Value").inputValue(), "more other");
+});
+
+test("a late response to Create does not hide a later edit of the same key", async (t) => {
+  const cluster = await startCluster(t);
+  const { page, pending, open, field, button } = await openKeys(t, cluster, "action=new");
+  const { promise: isDue, resolve: respond } = Promise.withResolvers();
+  await page.route(WRITES, async (route) => {
+    const response = await route.fetch({ timeout: 0 });
+    await isDue;
+    await route.fulfill({ response });
+  }, { times: 1 });
+  await field("Key").fill("a");
+  await button("Create").click();
+  await open("a");
+  await button("Edit").click();
+  await field("Value").fill("second");
+  await page.getByRole("link", { name: "Cluster", exact: true }).click();
+  respond();
+  await pending.getByText("Saved.", { exact: true }).waitFor();
+  await page.goBack();
+  assert.equal(await field("Value").inputValue(), "second");
 });

@@ -212,11 +212,13 @@ export class Edit {
 }
 
 /**
- * The edit that belongs in the panel of a key. A new key belongs there once it is created.
+ * The edit that belongs in the panel of a key. A new key belongs there once it is created. It can
+ * meet a later edit of the same key there, whose work must stay reachable.
  * @param {Bytes} key
  */
 export function editOfKey(key) {
-  return [...edits].find((it) => it.key === key && newKeyPrefix(it) === null);
+  const candidates = [...edits].filter((it) => it.key === key && newKeyPrefix(it) === null);
+  return candidates.find((it) => it.hasWork) ?? candidates.at(-1);
 }
 
 /**
