@@ -5,7 +5,7 @@ import assert from "node:assert/strict";
 import { connect } from "node:http2";
 import test from "node:test";
 
-import { startCluster } from "./harness.js";
+import { eventually, startCluster } from "./harness.js";
 import { hasTexts, openKeys, put } from "./keys-page.js";
 
 const KEYS = 1_000_000;
@@ -47,12 +47,24 @@ function pageOf(nameOf) {
   return Array.from({ length: PAGE_ROWS }, (_, row) => nameOf(row));
 }
 
+/** A search takes many requests. The time limit applies to each of them, and not to their sum. */
+async function searchAll(page, start) {
+  const end = page.getByText("A search of this many keys does not follow changes.");
+  const urls = new Set();
+  page.on("response", (it) => it.url().includes("search=") && urls.add(it.url()));
+  await start();
+  while (!(await end.isVisible())) {
+    const count = urls.size;
+    await eventually(() => urls.size > count || end.isVisible(), "the search to advance");
+  }
+}
+
 test("a million keys can be browsed", async (t) => {
   const cluster = await startCluster(t);
   await load(cluster);
   assert.equal((await (await fetch(`${cluster.url}v1/status`)).json()).keys, KEYS);
 
-  const { page, rows, value, history, open, field, button, sees } = await openKeys(t, cluster);
+  const { page, rows, value, history, open, field, button } = await openKeys(t, cluster);
   const sizes = [];
   page.on("response", (response) => sizes.push(Number(response.headers()["content-length"] ?? 0)));
   const shows = async (names) => {
@@ -72,9 +84,8 @@ test("a million keys can be browsed", async (t) => {
   await shows(pageOf((row) => number(499_900 + row, 6)));
 
   await field("Prefix").fill("");
-  await field("Search").fill("999/99");
+  await searchAll(page, () => field("Search").fill("999/99"));
   await shows(pageOf((row) => `n/999/${990 + row}`).slice(0, 10));
-  await sees("A search of this many keys does not follow changes.");
   await field("Search").fill("");
 
   await field("Prefix").fill("n/");

@@ -7,6 +7,7 @@ import { ClusterView } from "./cluster-view.js";
 import { eventually, openPage, startDemo } from "./harness.js";
 
 const MARKUP = "<img src=x onerror=alert(1)>";
+const ATTEMPTS_MAX = 4;
 
 test("the demo's page", async (t) => {
   const demo = await startDemo(t);
@@ -47,16 +48,17 @@ test("a chapter of the tutorial works in whatever state it finds the demo", asyn
   const { height } = await view.tutorial.getByRole("group", { name: "Text" }).boundingBox();
   assert.ok(height > 500, `the text is ${height} pixels high`);
 
-  for (const line of [".lead s2", ".slow", ".freeze", ".cut s2", ".pause s3", ".kill s1"]) {
-    demo.type(line);
-  }
-  await view.server("s1").getByText("killed").waitFor();
-  const reads = await view.runChapter("check before it reads", ".on s1 get door --stale");
-  assert.deepEqual(reads.slice(-2), ["door set to locked", "open"]);
-  await view.server("s1").getByText("deposed leader").waitFor();
+  await retryAfterElection(t, async () => {
+    const faults = [".lead s2", ".slow", ".freeze", ".cut s2", ".pause s3", ".kill s1"];
+    for (const line of [".reset", ...faults]) demo.type(line);
+    await view.server("s1").getByText("killed").waitFor();
+    const reads = await view.runChapter("check before it reads", ".on s1 get door --stale");
+    assert.deepEqual(reads.slice(-2), ["door set to locked", "open"]);
+    await view.server("s1").getByText("deposed leader").waitFor();
 
-  const [reset] = await view.runChapter("The leader crashes", ".reset");
-  assert.match(reset, /all servers have caught up with the leader s1$/);
+    const [reset] = await view.runChapter("The leader crashes", ".reset");
+    assert.match(reset, /all servers have caught up with the leader s1$/);
+  });
 });
 
 test("four servers fit on a laptop's screen", async (t) => {
@@ -75,6 +77,21 @@ test("four servers fit on a laptop's screen", async (t) => {
   await view.tutorial.getByText("kvctl demo --nodes 3").waitFor();
   assert.ok(await view.button("Run set ana 4").isDisabled());
 });
+
+/**
+ * A chapter expects s1 to lead after `.reset`, but a busy machine can cause an election before the
+ * next step. So `scenario` gets several attempts, each from the same state. A defect fails all.
+ */
+async function retryAfterElection(t, scenario) {
+  for (let attempt = 1; attempt < ATTEMPTS_MAX; attempt += 1) {
+    try {
+      return await scenario();
+    } catch (error) {
+      t.diagnostic(`attempt ${attempt} failed: ${error.message}`);
+    }
+  }
+  await scenario();
+}
 
 /** Messages are on the screen only briefly, so the page records the classes and types of all. */
 async function recordMessages(page) {

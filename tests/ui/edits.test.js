@@ -5,7 +5,8 @@ import test from "node:test";
 
 import { eventually, nextDialog, startCluster } from "./harness.js";
 import {
-  WRITES, callGateway, get, hasTexts, holdNextWrite, loseNextResponse, openKeys, put, putAll, valueOf,
+  WRITES, callGateway, get, hasTexts, holdNextWrite, loseNextResponse, openKeys, put, putAll,
+  valueOf,
 } from "./keys-page.js";
 
 /** Opens the key `a` for editing, and types `text`. */

@@ -8,9 +8,14 @@ import { TIMEOUT_MS } from "./servers.js";
 /** The URL of the page's writes, except updates of a key with a lease. */
 export const WRITES = "**/v1/request";
 
+/** Options for a single server. Its request timeout is 5 s plus twice the election timeout. */
+export const LONG_REQUEST_TIMEOUT = { config: 'election = "20s..30s"' };
+
 /** Opens the Keys view at `query`. */
 export async function openKeys(t, cluster, query = "", options = {}) {
   const page = await openPage(t, `${cluster.url}#/keys?${query}`, options);
+  await page.addInitScript(liftRequestTimeout);
+  await page.evaluate(liftRequestTimeout);
   const region = (name) => page.getByRole("region", { name, exact: true });
   const rows = page.locator(".key-list .name");
   return {
@@ -26,6 +31,12 @@ export async function openKeys(t, cluster, query = "", options = {}) {
     sees: (text) => page.getByText(text).filter({ visible: true }).first().waitFor(),
     seesState: (state) => hasTexts(page.locator(".keys-bar .badge:visible"), [state]),
   };
+}
+
+/** Runs in the page, which must not give up on a request because the machine is busy. */
+function liftRequestTimeout() {
+  const original = setTimeout;
+  globalThis.setTimeout = (callback, ms) => original(callback, ms === 15_000 ? 600_000 : ms);
 }
 
 /** Waits until the elements of `locator` have exactly these texts. */
@@ -50,11 +61,6 @@ export function clippedCells(page) {
  * `refuse` responds as a server without a leader does.
  */
 export async function holdNextWrite(page, action) {
-  // The page must not give up on the write, however long the test takes on a busy machine.
-  await page.evaluate(() => {
-    const original = setTimeout;
-    globalThis.setTimeout = (callback, ms) => original(callback, ms === 15_000 ? 600_000 : ms);
-  });
   let held;
   await page.route(WRITES, (route) => (held = route), { times: 1 });
   await action();

@@ -3,8 +3,10 @@
 import assert from "node:assert/strict";
 import test from "node:test";
 
-import { startCluster } from "./harness.js";
-import { get, hasTexts, openKeys, put, putAll, valueOf } from "./keys-page.js";
+import { eventually, startCluster } from "./harness.js";
+import {
+  LONG_REQUEST_TIMEOUT, get, hasTexts, openKeys, put, putAll, valueOf,
+} from "./keys-page.js";
 
 test("a search finds a part of a name below the folder, and follows changes", async (t) => {
   const cluster = await startCluster(t);
@@ -47,7 +49,7 @@ test("Previous works after a reload, also in a search", async (t) => {
 });
 
 test("a key that is too long for a URL can be edited, restored and deleted", async (t) => {
-  const cluster = await startCluster(t);
+  const cluster = await startCluster(t, LONG_REQUEST_TIMEOUT);
   const key = "é".repeat(50_000);
   await put(cluster, key, "1");
   const { rows, value, field, button, sees } = await openKeys(t, cluster);
@@ -84,7 +86,8 @@ test("the list says that a frozen server does not respond, and recovers", async 
 
 test("without a leader, the list says so, and an edit stays within reach", async (t) => {
   const cluster = await startCluster(t, { servers: 2 });
-  await put(cluster, "a", "1");
+  // An election can interrupt a write.
+  await eventually(() => put(cluster, "a", "1").then(() => true), "the write");
   const { page, rows, pending, field, button, seesState } = await openKeys(t, cluster, "key=a");
   await button("Edit").click();
   await field("Value").fill("mine");

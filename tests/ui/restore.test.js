@@ -4,11 +4,13 @@ import assert from "node:assert/strict";
 import test from "node:test";
 
 import { startCluster } from "./harness.js";
-import { get, hasTexts, holdNextWrite, openKeys, put, valueOf } from "./keys-page.js";
+import {
+  LONG_REQUEST_TIMEOUT, get, hasTexts, holdNextWrite, openKeys, put, valueOf,
+} from "./keys-page.js";
 
 /** Opens the key `a` after writing `values` to it, at the revisions 2, 3 and so on. */
 async function openVersions(t, values) {
-  const cluster = await startCluster(t);
+  const cluster = await startCluster(t, LONG_REQUEST_TIMEOUT);
   for (const value of values) await put(cluster, "a", value);
   const keys = await openKeys(t, cluster, "key=a");
   const diff = keys.page.getByRole("group", { name: "Difference" });
