@@ -202,7 +202,11 @@ fn check_bucket(create: fn(&Cluster) -> Bucket) {
         let (start, fault) = (Instant::now(), [Fault::None, Fault::Down, Fault::Flaky][round % 3]);
         bucket.set_fault(cluster, fault);
         wait_for_writes();
-        while round < 2 && start.elapsed() < outage {
+        while round == 0 && bucket.is_real() && bucket.segment_writes() < 1100 {
+            assert!(start.elapsed() < 10 * LIMIT, "the backup writes too few segments");
+            wait_for_writes();
+        }
+        while round == 1 && start.elapsed() < outage {
             wait_for_writes();
         }
         bucket.set_fault(cluster, if round == 0 { Fault::None } else { Fault::Flaky });

@@ -57,6 +57,7 @@ struct State {
     fault: Fault,
     requests: u64,
     further_pages: u64,
+    segment_writes: u64,
     objects: Objects,
     /// The first lines of the requests to which the gateway has responded.
     intercepted: BTreeSet<String>,
@@ -143,6 +144,10 @@ impl Bucket {
         self.state.lock().unwrap().further_pages
     }
 
+    pub(super) fn segment_writes(&self) -> u64 {
+        self.state.lock().unwrap().segment_writes
+    }
+
     pub(super) fn keys(&self) -> Vec<String> {
         self.state.lock().unwrap().objects.keys()
     }
@@ -170,6 +175,7 @@ fn serve(
     let mut state = state.lock().unwrap();
     let (fault, is_put) = (state.fault, request.head.starts_with("PUT"));
     state.requests += 1;
+    state.segment_writes += u64::from(is_put && request.head.contains("/log/"));
     let is_continued =
         ["continuation-token=", "marker="].iter().any(|it| request.head.contains(it));
     state.further_pages += u64::from(is_continued);
