@@ -106,16 +106,18 @@ fn a_backup_works_in_a_bucket_that_refuses_deletes() {
 
 #[test]
 fn the_responses_of_a_gateway_are_not_missing_or_damaged_files() {
-    let (cluster, mut bucket) = (started(1), Bucket::in_memory());
-    bucket.set_fault(&cluster, Fault::Gateway);
-    let archive = archive_in(&bucket);
-    let backup = archive.run(&cluster, "--interval 50ms");
-    backup.wait_for_text("wrote a base");
-    let revision = set(&cluster, "1");
-    stop(backup);
-    archive
-        .command(&cluster, "verify", "")
-        .expect_output(&format!("to        revision {revision}"));
+    let cluster = started(1);
+    for mut bucket in [Bucket::in_memory(), Bucket::azure()] {
+        bucket.set_fault(&cluster, Fault::Gateway);
+        let archive = archive_in(&bucket);
+        let backup = archive.run(&cluster, "--interval 50ms");
+        backup.wait_for_text("wrote a base");
+        let revision = set(&cluster, "1");
+        stop(backup);
+        archive
+            .command(&cluster, "verify", "")
+            .expect_output(&format!("to        revision {revision}"));
+    }
 }
 
 #[test]

@@ -36,6 +36,9 @@ use kvstore::escape::visible;
 
 const INVALID_KEY: &str = "a key or a token contains a line break or a character that is not ASCII";
 
+/// The list for one object has at most ten names, but a service may return empty pages.
+const LOOKUP_PAGES_MAX: u32 = 100;
+
 trait Store: ObjectStore + PaginatedListStore {}
 
 impl<T: ObjectStore + PaginatedListStore> Store for T {}
@@ -145,8 +148,19 @@ impl Bucket {
 
     /// The size of the object according to a list, if it exists.
     fn listed_bytes(&self, path: &str) -> Result<Option<u64>, StorageError> {
-        let mut files = self.list_prefix(path, None)?.files.into_iter();
-        Ok(files.find(|(rest, _)| rest.is_empty()).map(|(_, listed)| listed.bytes))
+        // For Azure, `object_store` omits an object whose name is the whole prefix.
+        let (prefix, end) = path.split_at(path.floor_char_boundary(path.len().saturating_sub(1)));
+        let mut token = None;
+        for _ in 0..LOOKUP_PAGES_MAX {
+            let Page { files, next } = self.list_prefix(prefix, token.as_deref())?;
+            let found = files.iter().find(|(rest, _)| rest == end);
+            if found.is_some() || next.is_none() {
+                return Ok(found.map(|(_, listed)| listed.bytes));
+            }
+            token = next;
+        }
+        let text = "its list does not end".to_owned();
+        Err(StorageError { text, kind: StorageErrorKind::Transient })
     }
 
     /// Returns `None` if the object of a request does not exist.
