@@ -1,6 +1,12 @@
-//! A server's data directory: whose it is, and the durable steps from an empty directory to a
-//! member of a founded cluster. Opening never creates what should be there: a founded server
-//! without a log, or a log without an identity, lost something and must not pretend otherwise.
+//! Opens a server's data directory and checks that it belongs to this server and cluster.
+//!
+//! Opening takes the lock, reads the identity, checks it against the initial cluster and the
+//! caller's arguments, and then durably increments the boot number.
+//!
+//! The identity is written before any other data, and it records a log only after that log is
+//! durable. A crash therefore cannot leave data without an identity, or a member without a log.
+//! Such a directory has lost history. It is refused rather than reinitialized, because its server
+//! may have forgotten votes and acknowledged entries.
 
 use std::io;
 use std::sync::Arc;
@@ -25,39 +31,42 @@ pub(super) use error::other_log;
 
 pub(super) const LOCK: &str = "LOCK";
 pub(super) const INITIAL_CLUSTER: &str = "founding";
-/// What the names of identities begin with that a recovery has replaced.
+/// The prefix of the recovery markers, each a copy of the identity that a recovery replaced.
 pub(super) const REPLACED_IDENTITY_PREFIX: &str = "identity.before-";
-/// What the names of directories begin with that hold what counts since a recovery.
+/// The prefix of the subdirectories that recoveries create.
 pub(super) const RECOVERY_DIR_PREFIX: &str = "recovered-";
-/// Exists from the first step of a restore to the last, which renames it to the identity.
+/// The marker of a restore in progress. The last step of the restore renames it to the identity.
 pub(super) const RESTORE_MARKER: &str = "restoring";
 /// Release 0.1.2 and earlier ones left this file if a peer reported a rollback.
 const ROLLBACK_REPORT: &str = "accused";
 pub(super) const LOG: &str = "log";
 pub(super) const SNAPSHOTS: &str = "snapshots";
 
-/// The list of the first members is small; a longer file is none.
+/// The maximum size of the initial cluster file. A larger file is invalid.
 const INITIAL_CLUSTER_BYTES_MAX: u64 = 1 << 20;
 
-/// An open data directory; nobody else can open it meanwhile.
+/// An open data directory. It holds the lock, so no other process can open the directory.
 #[derive(Debug)]
 pub struct DataDir {
     /// The directory of the lock and the identity.
     pub(super) root: Arc<dyn Disk>,
-    /// Where everything but lock and identity lies.
+    /// The directory of all other files: `root`, or the subdirectory of the active recovery.
     active_dir: Arc<dyn Disk>,
     identity: IdentityFile,
-    /// What the identity's stage speaks of.
+    /// The cluster whose ID is in the identity's stage.
     initial_cluster: Option<InitialCluster>,
     peer_epochs: PeerEpochs,
     lock: Arc<wal::Lock>,
 }
 
 impl DataDir {
-    /// Opens the directory of server `id` in the cluster called `name`, or in whichever it belongs
-    /// to. An empty one becomes that server's, with the incarnation that `draw` gives. Each opening
-    /// that succeeds counts as a boot, with another number that `draw` gives, by which it is told
-    /// from one of an older copy; one that fails leaves the directory as it was.
+    /// Opens the data directory of server `id`. If `name` is given, the directory must not belong
+    /// to a cluster with another name. An empty directory is initialized with an incarnation from
+    /// `draw`.
+    ///
+    /// Each successful call increments the boot number and takes a new nonce from `draw`. The nonce
+    /// distinguishes this start from a start of an older copy of the directory. If the directory is
+    /// refused, its identity is unchanged.
     ///
     /// # Errors
     /// The directory is in use, belongs to another server or cluster, or is damaged.
@@ -87,7 +96,7 @@ impl DataDir {
             let (found, wanted) = (initial_cluster.name.clone(), wanted.to_string());
             return Err(DataDirError::OtherCluster { path: disk.path(""), found, wanted });
         }
-        // From here on it is the right directory: this start counts.
+        // All checks have passed, so the directory may now be modified.
         identity.count_start(draw().0)?;
         clear_unfinished_recovery(disk.as_ref(), identity.identity().recovery)?;
         act_on_rollback_report(active_dir.as_ref(), &mut identity, draw)?;
@@ -102,38 +111,39 @@ impl DataDir {
         })
     }
 
-    /// Who this server is.
+    /// This server's identity.
     #[must_use]
     pub fn identity(&self) -> &Identity {
         self.identity.identity()
     }
 
-    /// Whether this server is a member of a cluster that exists, and has a log.
+    /// Whether this server has bootstrapped or joined a cluster, and so has a log.
     #[must_use]
     pub fn is_founded(&self) -> bool {
         matches!(self.identity().stage, Stage::Member { .. })
     }
 
-    /// Whether one of the two copies of the identity was damaged when it was opened. Nothing was
-    /// lost with it, and both are whole again.
+    /// Whether one of the two copies of the identity was damaged when the directory was opened. No
+    /// data was lost, and both copies are intact again.
     #[must_use]
     pub fn identity_was_repaired(&self) -> bool {
         self.identity.was_repaired()
     }
 
-    /// Which starts of other servers were seen.
+    /// The recorded epochs of other servers.
     #[must_use]
     pub fn peer_epochs(&self) -> &PeerEpochs {
         &self.peer_epochs
     }
 
-    /// Which starts of other servers were seen, to note another.
+    /// The recorded epochs of other servers, for updating.
     pub fn peer_epochs_mut(&mut self) -> &mut PeerEpochs {
         &mut self.peer_epochs
     }
 
-    /// Makes durable that this directory is an older copy of what it was: others have seen a later
-    /// start. No later start of it takes part; what it promised in between is not known.
+    /// Durably marks this directory as rolled back, because peers have seen a later start of it.
+    /// The votes and entries since the copy was made are unknown, so every later `open` fails.
+    /// Returns the error with which the server should stop.
     ///
     /// # Errors
     /// The disk failed.
@@ -144,16 +154,17 @@ impl DataDir {
         Ok(DataDirError::LostHistory { path: self.active_dir.path(""), what: account.to_string() })
     }
 
-    /// Makes durable that this server has another incarnation, with the same log, term and vote. As
-    /// the previous one it must never speak again.
+    /// Durably gives this server a new incarnation, and keeps its log, term and vote. The server
+    /// must never send a message as the previous incarnation again.
     ///
     /// # Errors
-    /// The disk failed. The next start tells which of the two it is.
+    /// The disk failed. The next start finds either the old or the new incarnation.
     pub fn reincarnate(&mut self, incarnation: Incarnation) -> Result<(), DataDirError> {
         Ok(self.identity.reincarnate(incarnation)?)
     }
 
-    /// The cluster lists this server in its present incarnation, for good.
+    /// Removes the previous incarnation from the identity. Call it once the cluster permanently
+    /// lists this server with its current incarnation.
     ///
     /// # Errors
     /// The disk failed.
@@ -161,7 +172,8 @@ impl DataDir {
         Ok(self.identity.forget_previous()?)
     }
 
-    /// What the cluster was founded with that this server agreed to, belongs to, or was taken into.
+    /// The initial name and members of the cluster that this server has agreed to bootstrap, has
+    /// bootstrapped or has joined.
     #[must_use]
     pub fn initial_cluster(&self) -> Option<&InitialCluster> {
         self.initial_cluster.as_ref()
@@ -177,12 +189,12 @@ impl DataDir {
         self.active_dir.subdirectory(SNAPSHOTS).map_err(io)
     }
 
-    /// Where it is noted what could not be read.
+    /// The directory of the small marker files, such as the floor and the unreadable segments.
     pub(super) fn notes(&self) -> Arc<dyn Disk> {
         Arc::clone(&self.active_dir)
     }
 
-    /// What the last life of this server could not read.
+    /// The segments that earlier runs of this server could not read.
     pub(super) fn unreadable_segments(&self) -> Result<UnreadableSegments, DataDirError> {
         let io = |source| DataDirError::Io { path: self.active_dir.path(""), source };
         unreadable_segments(self.active_dir.as_ref()).map_err(io)
@@ -193,18 +205,18 @@ impl DataDir {
         clear_unreadable_segments(self.active_dir.as_ref()).map_err(io)
     }
 
-    /// The path of something in the directory.
+    /// The path of `name` in the active directory.
     pub(super) fn path(&self, name: &str) -> String {
         self.active_dir.path(name)
     }
 
-    /// Held while anything may still touch the directory.
+    /// The directory's lock. Every task that may still access the directory must hold a reference.
     pub(super) fn lock(&self) -> &Arc<wal::Lock> {
         &self.lock
     }
 }
 
-/// Writes the list of the first members, replacing the file whole.
+/// Atomically replaces the initial cluster file.
 pub(super) fn write_initial_cluster(
     disk: &dyn Disk,
     initial_cluster: &InitialCluster,
@@ -223,13 +235,13 @@ pub(super) fn write_initial_cluster(
         .map_err(|source| DataDirError::Io { path: disk.path(INITIAL_CLUSTER), source })
 }
 
-/// The name of the directory that holds what counts since a recovery.
+/// The name of the subdirectory with the data of a recovery.
 pub(super) fn recovery_directory(recovery: u32) -> String {
     format!("{RECOVERY_DIR_PREFIX}{recovery}")
 }
 
-/// A recovery that was marked as one that may count, and then interrupted, does not: what it was
-/// made of goes on from here.
+/// Removes the marker of a recovery that was interrupted before its commit point. The server
+/// continues with the old data, so that recovery must not be chosen if the identity is lost later.
 fn clear_unfinished_recovery(disk: &dyn Disk, recovery: u32) -> Result<(), DataDirError> {
     let forget = || -> io::Result<()> {
         let unfinished = replaced_identity(recovery.saturating_add(1));
@@ -242,7 +254,7 @@ fn clear_unfinished_recovery(disk: &dyn Disk, recovery: u32) -> Result<(), DataD
     forget().map_err(|source| DataDirError::Io { path: disk.path(""), source })
 }
 
-/// Gives up the incarnation of a directory that an earlier release has marked as rolled back.
+/// Changes the incarnation of a directory that an earlier release has marked as rolled back.
 fn act_on_rollback_report(
     disk: &dyn Disk,
     identity: &mut IdentityFile,
@@ -260,13 +272,13 @@ fn act_on_rollback_report(
     disk.remove(ROLLBACK_REPORT).and_then(|()| disk.sync()).map_err(io)
 }
 
-/// The name under which the identity is kept that a recovery replaces.
+/// The name of a recovery's marker, which contains the identity that the recovery replaces.
 pub(super) fn replaced_identity(recovery: u32) -> String {
     format!("{REPLACED_IDENTITY_PREFIX}{recovery}")
 }
 
-/// Where everything but lock and identity lies: `None` if beside them, as in every directory that
-/// was never recovered. Where the identity cannot be read, nothing says otherwise.
+/// Opens the subdirectory of the active recovery. Returns `None` if the directory was never
+/// recovered, or if its identity is missing or damaged.
 pub(super) fn find_active_dir(disk: &dyn Disk) -> Result<Option<Arc<dyn Disk>>, DataDirError> {
     let Some(name) = recovered_directory(disk)? else { return Ok(None) };
     match disk.subdirectory(&name) {
@@ -297,11 +309,11 @@ pub fn recovered_directory(disk: &dyn Disk) -> Result<Option<String>, DataDirErr
     Ok((recovery > 0).then(|| recovery_directory(recovery)))
 }
 
-/// A directory whose log was made to open again without what it lost looks whole, but for a note,
-/// in it or in that of its log.
+/// Checks that neither `disk` nor the log directory has a data loss marker. A salvaged log looks
+/// intact, so only the marker shows that entries were discarded.
 ///
 /// # Errors
-/// [`DataDirError::LostHistory`] if it is there; or the disk failed.
+/// [`DataDirError::LostHistory`] if there is a marker; or the disk failed.
 pub fn check_data_loss_marker(disk: &dyn Disk, log: Option<&dyn Disk>) -> Result<(), DataDirError> {
     for disk in [Some(disk), log].into_iter().flatten() {
         let path = disk.path("");
@@ -318,7 +330,7 @@ pub fn check_data_loss_marker(disk: &dyn Disk, log: Option<&dyn Disk>) -> Result
     Ok(())
 }
 
-/// Refuses the directory of a restore that did not come to its end.
+/// Refuses a directory with an unfinished restore.
 pub(super) fn check_no_unfinished_restore(disk: &dyn Disk) -> Result<(), DataDirError> {
     let io = |source| DataDirError::Io { path: disk.path(""), source };
     match disk.list().map_err(io)?.iter().any(|name| name == RESTORE_MARKER) {
@@ -327,7 +339,8 @@ pub(super) fn check_no_unfinished_restore(disk: &dyn Disk) -> Result<(), DataDir
     }
 }
 
-/// Who the server is whose directory this is; `None` if nothing in it says that it is anybody's.
+/// Opens the identity file. Returns `None` for a directory that no server has used, and an error
+/// for one that has a server's data but no identity.
 pub(super) fn find_identity(
     disk: &dyn Disk,
     log: Option<&dyn Disk>,
@@ -344,7 +357,7 @@ pub(super) fn find_identity(
         let is_there = directories.iter().any(|name| name == SNAPSHOTS);
         Ok(is_there && !disk.subdirectory(SNAPSHOTS)?.list()?.is_empty())
     };
-    // Each is made after the identity, so it has been there.
+    // Each of these is created after the identity, so it proves that the identity was lost.
     let what = if log.map_or(Ok(false), wal::Wal::exists).map_err(io)? {
         "a log"
     } else if has_file(|name| name == INITIAL_CLUSTER) {
@@ -364,7 +377,7 @@ pub(super) fn find_identity(
     Err(DataDirError::LostHistory { path: disk.path(""), what })
 }
 
-/// What a server agreed to, which must be what its identity says that it agreed to.
+/// Reads the initial cluster, and checks it against the cluster ID in the identity's `stage`.
 pub(super) fn find_initial_cluster(
     disk: &dyn Disk,
     stage: Stage,

@@ -1,8 +1,10 @@
-//! The floor: an entry that is committed, and was durable in this server's log.
+//! The floor: an entry that is committed and was durable in this server's log, and so a lower bound
+//! for the end of the log.
 //!
-//! A log that has lost its end looks like one whose last write a power failure has interrupted. The
-//! floor tells them apart. Committed entries are never truncated, so an old floor stays true, and a
-//! record that is missing or damaged proves nothing.
+//! A log that has lost its last entries looks like a log with a torn tail. The floor distinguishes
+//! the two: a log that ends before it has lost durable entries. Committed entries are never
+//! truncated, so an outdated floor is still valid. A missing or damaged record is ignored, which
+//! only disables this check. The record can therefore be written lazily and in place.
 //!
 //! ```text
 //! stopped-at    INDEX CRC         if this server was the only voter
@@ -10,8 +12,9 @@
 //! ```
 //!
 //! The checksum also covers the ID of the log. While the server runs, it covers the [`FileId`] of
-//! the record too: a copy of a running server's directory can have a record that is newer than its
-//! log, so that record must not count. The record of a normal stop counts in a copy as well.
+//! the record too, which invalidates the record in a copy of the directory. This is necessary
+//! because a copy of a running server's directory can have a record that is newer than its log. The
+//! record written at a clean shutdown is also valid in a copy.
 
 use std::io;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -78,10 +81,10 @@ impl Floor {
     }
 }
 
-/// The floor that is on the disk. It is locked while the record is being written.
+/// The floor that is on the disk. The mutex is held while the record is being written.
 pub(super) type Recorded = Arc<Mutex<Option<Floor>>>;
 
-/// A floor that is yet to be recorded, on any thread. Safety does not depend on when or whether.
+/// A pending write of the floor, which may run on any thread. Delaying or dropping it is safe.
 #[derive(Debug)]
 #[must_use = "the floor is recorded only by `run`"]
 pub struct FloorWrite {
@@ -102,7 +105,8 @@ impl FloorWrite {
         }
     }
 
-    /// The same for a normal stop, which a full disk must not prevent.
+    /// Like [`run`](Self::run), for a clean shutdown: the record is also valid in a copy of the
+    /// directory. Errors are ignored, because a full disk must not prevent the shutdown.
     pub(crate) fn run_at_stop(self) {
         let mut recorded = self.recorded.lock().unwrap_or_else(PoisonError::into_inner);
         let floor = recorded.filter(|it| it.index() > self.floor.index()).unwrap_or(self.floor);
@@ -115,7 +119,8 @@ impl FloorWrite {
         self.recorded.try_lock().is_ok_and(|recorded| self.raises(*recorded))
     }
 
-    /// After a restart, a server knows of fewer commits than its record does.
+    /// Whether this floor is above the recorded one. After a restart, the commit index can be lower
+    /// than the recorded floor.
     fn raises(&self, recorded: Option<Floor>) -> bool {
         self.floor.index() > recorded.map_or(Index(0), Floor::index)
     }

@@ -1,6 +1,9 @@
-//! Who a server is, on its disk: a file of two sectors that are written in turn, so that a power
-//! cut in the middle of one leaves the other. They lie a page apart, since a disk or a file system
-//! may lose a whole page at once. The file is preallocated and never grows.
+//! The identity file, which records the server's ID and incarnation, its boot number, and its
+//! cluster and log.
+//!
+//! The file has two copies of the identity, one sector each, which are overwritten alternately. A
+//! torn write therefore damages at most one. The copies are a page apart, because a disk or a file
+//! system may lose a whole page at once. The file is preallocated and never grows.
 //!
 //! ```text
 //! one sector, 512 bytes, little endian:
@@ -12,20 +15,23 @@
 //! 508  crc32 of the 508 bytes before it
 //! ```
 //!
-//! The sector with the higher sequence is the current one. A new stage is written to both before
-//! anything rests on it, so if one of the two is rotten at most the last boot number is unknown:
-//! the next one is raised by two. If both are, nobody knows what this server promised.
+//! The sector with the higher sequence number is current. A new stage or incarnation is written to
+//! both sectors before the server acts on it, whereas a new boot number is written to only one. If
+//! one sector is corrupt, at most the last boot number is therefore lost, and the next start adds
+//! two so that it does not reuse that number. If both are corrupt, the server has lost history.
 //!
-//! The log is named by its own identity, so that another in its place (of another server, or of an
-//! earlier life of this one) is not taken for it.
+//! The log ID detects a log that belongs to another server or to an earlier incarnation.
 //!
-//! The nonce is drawn for the start that the boot number counts. An older copy of the directory
-//! counts to the same number again, with another nonce.
+//! The nonce is a random number for each start. An older copy of the directory can reach the same
+//! boot number again, but with a different nonce.
 //!
-//! The version is 6 in a directory that was never recovered, and 7 in one that was: what counts
-//! lies elsewhere then, and a program that does not know that must not take the rest for it. It is
-//! 8 and 9 in the same directories while there is a previous incarnation, which the cluster may
-//! still list: a program that does not know of it would wait for ever.
+//! The version makes older programs refuse a directory that they would misinterpret:
+//!
+//! - 6: the directory was never recovered.
+//! - 7: the directory was recovered. An older program would use the old cluster's data instead of
+//!   that in `recovered-N/`.
+//! - 8 and 9: like 6 and 7, with a previous incarnation that the cluster may still list. An older
+//!   program would wait forever for the cluster to list the current one.
 
 use std::io;
 
@@ -38,77 +44,79 @@ use crate::node::{Boot, Incarnation, Member, NodeId};
 /// The file's name.
 pub(super) const NAME: &str = "identity";
 const SECTOR: usize = 512;
-/// Where in a sector the log is named.
+/// The offset of the log ID in a sector.
 const LOG_AT: usize = 88;
-/// Where the nonce of this start is.
+/// The offset of the nonce in a sector.
 const NONCE_AT: usize = 104;
-/// What a previous incarnation adds to the version.
+/// The amount that is added to the version if there is a previous incarnation.
 const VERSION_WITH_PREVIOUS: u16 = 2;
-/// Where the incarnation before this one is.
+/// The offset of the previous incarnation in a sector.
 const PREVIOUS_AT: usize = 112;
-/// Where the two sectors are.
+/// The offsets of the two sectors in the file.
 const PLACES: [u64; 2] = [0, 4096];
 const MAGIC: &[u8; 8] = b"KVCTLID1";
 /// The versions of a directory that was never recovered, and of one that was.
 const VERSION: u16 = 6;
 const VERSION_RECOVERED: u16 = 7;
 
-/// How far a server has come in founding its cluster, or in joining it.
+/// A server's progress in bootstrapping or joining a cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Stage {
-    /// It has drawn an incarnation and agreed to nothing. It has no log yet.
+    /// The server has an incarnation, but no cluster and no log.
     New,
-    /// It has agreed to found a cluster with exactly the pairs whose hash this is. It has no log
-    /// yet, and will never agree to others.
+    /// The server has agreed to bootstrap the cluster with this ID, which is a hash of the initial
+    /// cluster. It has no log yet, and agrees to no other cluster while in this stage.
     Agreed(ClusterId),
-    /// Its cluster is founded and it has a log.
+    /// The server has bootstrapped or joined the cluster, and has a log.
     Member {
         /// The cluster.
         cluster: ClusterId,
-        /// Which log is this server's.
+        /// The ID of this server's log.
         log: LogId,
     },
-    /// It was taken into this cluster, for good. It has no log yet.
+    /// The server has been added to this existing cluster, and cannot join another. It has no log
+    /// yet.
     Joined(ClusterId),
 }
 
 /// One start of a server on its directory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct BootId {
-    /// How many there were, this one included.
+    /// The number of starts, including this one.
     pub boot: Boot,
-    /// Drawn for it. A directory that was rolled back counts to the same boot again.
+    /// A random number. It distinguishes starts that have the same boot number after a rollback.
     pub nonce: u64,
 }
 
 impl BootId {
-    /// Whether a directory in this start can be none that was in `seen` before.
+    /// Whether this start cannot be `seen` or a successor of it, which indicates a rollback.
     #[must_use]
     pub fn is_rolled_back_from(self, seen: BootId) -> bool {
         self.boot < seen.boot || self.boot == seen.boot && self.nonce != seen.nonce
     }
 }
 
-/// Who a server is.
+/// The contents of the identity file.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Identity {
-    /// Its name and the life of its directory.
+    /// The server's ID and the incarnation of its data directory.
     pub member: Member,
-    /// This start.
+    /// The boot number of this start.
     pub boot: Boot,
-    /// What tells this start from one of an older copy of the directory.
+    /// A random number that distinguishes this start from a start of an older copy of the
+    /// directory.
     pub nonce: u64,
-    /// How far it has come.
+    /// The progress in bootstrapping or joining a cluster.
     pub stage: Stage,
     /// The last recovery of this directory, counted from 1; 0 if there was none.
     pub recovery: u32,
-    /// The incarnation before this one, if the server has taken another one with the same log; see
+    /// The previous incarnation, if the server has changed its incarnation and kept its log; see
     /// [`DataDir::reincarnate`](super::DataDir::reincarnate).
     pub previous: Option<Incarnation>,
 }
 
 impl Identity {
-    /// This start.
+    /// The boot number and nonce of this start.
     #[must_use]
     pub fn boot_id(&self) -> BootId {
         BootId { boot: self.boot, nonce: self.nonce }
@@ -145,13 +153,13 @@ pub enum IdentityError {
     },
 }
 
-/// The file, open.
+/// An open identity file.
 #[derive(Debug)]
 pub(super) struct IdentityFile {
     file: Box<dyn File>,
     path: String,
     sequence: u64,
-    /// One of the sectors could not be read when the file was opened.
+    /// Whether one of the sectors was corrupt or unreadable when the file was opened.
     is_rotten: bool,
     identity: Identity,
 }
@@ -163,20 +171,19 @@ enum Sector {
 }
 
 impl IdentityFile {
-    /// Whether a directory has one.
+    /// Whether the directory has an identity file.
     pub(super) fn exists(disk: &dyn Disk) -> io::Result<bool> {
         Ok(disk.list()?.iter().any(|name| name == NAME))
     }
 
-    /// Makes the file of a new server; durable, name included, before this returns.
+    /// Creates the identity file of a new server, and syncs the file and the directory.
     pub(super) fn create(disk: &dyn Disk, member: Member) -> Result<Self, IdentityError> {
         let (boot, stage) = (Boot(0), Stage::New);
         let identity = Identity { member, boot, nonce: 0, stage, recovery: 0, previous: None };
         Self::put(disk, identity)
     }
 
-    /// Makes the file, in place of an earlier one if there is one; durable before this returns. A
-    /// power cut leaves the one or the other, whole.
+    /// Creates or replaces the file, atomically and durably.
     pub(super) fn put(disk: &dyn Disk, identity: Identity) -> Result<Self, IdentityError> {
         let path = disk.path(NAME);
         let io = |source| IdentityError::Io { path: path.clone(), source };
@@ -185,19 +192,19 @@ impl IdentityFile {
         Ok(Self { file, path, sequence: 2, is_rotten: false, identity })
     }
 
-    /// Writes both copies into a file that does not have its name yet.
+    /// Writes both copies to a file that will be renamed to the identity file. Does not sync it.
     pub(super) fn write_new(file: &dyn File, identity: &Identity) -> io::Result<()> {
         PLACES.into_iter().zip(1..).try_for_each(|(place, sequence)| {
             wal::disk::write_all_at(file, &encode(sequence, identity), place)
         })
     }
 
-    /// Reads the file and changes nothing in it.
+    /// Reads the file without modifying it.
     pub(super) fn open(disk: &dyn Disk) -> Result<Self, IdentityError> {
         let path = disk.path(NAME);
         let io = |source| IdentityError::Io { path: path.clone(), source };
         let file = disk.open(NAME).map_err(io)?;
-        // What the cache holds may never have reached the disk.
+        // The page cache may have data that never reached the disk, so sync and bypass it.
         file.sync_all().map_err(io)?;
         file.drop_cache().map_err(io)?;
         let sectors = PLACES.map(|place| read_sector(file.as_ref(), place));
@@ -218,8 +225,7 @@ impl IdentityFile {
         Ok(Self { file, path, sequence, is_rotten: rotten, identity })
     }
 
-    /// Counts this start, durably, with what was drawn for it. Both sectors are whole again
-    /// afterwards.
+    /// Durably records a new start with this nonce, and repairs a corrupt sector.
     pub(super) fn count_start(&mut self, nonce: u64) -> Result<(), IdentityError> {
         let raise = if self.is_rotten { 2 } else { 1 };
         let boot = Boot(self.identity.boot.0 + raise);
@@ -231,7 +237,7 @@ impl IdentityFile {
         Ok(())
     }
 
-    /// Whether one of the sectors was rotten and was written again.
+    /// Whether a sector was corrupt at opening. `count_start` repairs it.
     pub(super) fn was_repaired(&self) -> bool {
         self.is_rotten
     }
@@ -240,30 +246,30 @@ impl IdentityFile {
         &self.identity
     }
 
-    /// Enters a stage.
+    /// Durably records a new stage.
     pub(super) fn set_stage(&mut self, stage: Stage) -> Result<(), IdentityError> {
         self.write_both(Identity { stage, ..self.identity.clone() })
     }
 
-    /// Takes another incarnation.
+    /// Durably records a new incarnation, and keeps the current one as `previous`.
     pub(super) fn reincarnate(&mut self, incarnation: Incarnation) -> Result<(), IdentityError> {
         let Member { id, incarnation: previous } = self.identity.member;
         let (member, previous) = (Member { id, incarnation }, Some(previous));
         self.write_both(Identity { member, previous, ..self.identity.clone() })
     }
 
-    /// No member list has the previous incarnation any more.
+    /// Durably removes the previous incarnation, once no configuration lists it.
     pub(super) fn forget_previous(&mut self) -> Result<(), IdentityError> {
         self.write_both(Identity { previous: None, ..self.identity.clone() })
     }
 
-    /// Writes both sectors: none may be left that knows less, since the other could rot.
+    /// Writes both sectors, so that the change survives the corruption of either.
     fn write_both(&mut self, identity: Identity) -> Result<(), IdentityError> {
         self.write(identity.clone())?;
         self.write(identity)
     }
 
-    /// Writes over the older of the two sectors.
+    /// Overwrites the older sector and syncs it.
     fn write(&mut self, identity: Identity) -> Result<(), IdentityError> {
         let io = |source| IdentityError::Io { path: self.path.clone(), source };
         let sequence = self.sequence + 1;
@@ -315,7 +321,7 @@ fn encode(sequence: u64, identity: &Identity) -> [u8; SECTOR] {
 fn read_sector(file: &dyn File, place: u64) -> Sector {
     let mut sector = [0; SECTOR];
     match wal::disk::read_exact_at(file, &mut sector, place) {
-        // An unreadable sector is a rotten one: the other copy may be whole.
+        // A read error is treated as corruption, because the other copy may be intact.
         Err(_) => Sector::Rotten,
         Ok(()) => decode(&sector).unwrap_or(Sector::Rotten),
     }

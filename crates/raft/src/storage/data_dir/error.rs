@@ -1,4 +1,4 @@
-//! Why a data directory cannot be used, and which of the reasons are damage.
+//! The errors of a data directory, and which of them indicate damaged data.
 
 use std::io;
 
@@ -20,15 +20,15 @@ pub enum DataDirError {
         /// The cause.
         source: io::Error,
     },
-    /// Another process runs on it.
+    /// Another process holds the lock.
     #[error(
         "{path}: the data directory is in use by another server or tool; stop that process first"
     )]
     InUse {
-        /// The lock.
+        /// The lock file.
         path: String,
     },
-    /// It belongs to another server.
+    /// The directory belongs to another server.
     #[error(
         "{path}: this data directory belongs to server {found}, not {wanted}; start the server as \
          {found}, or use a separate directory for {wanted}"
@@ -36,12 +36,12 @@ pub enum DataDirError {
     OtherServer {
         /// The directory.
         path: String,
-        /// Whose it is.
+        /// The server ID in the directory.
         found: NodeId,
-        /// Who wanted it.
+        /// The configured server ID.
         wanted: NodeId,
     },
-    /// It belongs to another cluster.
+    /// The directory belongs to another cluster.
     #[error(
         "{path}: this data directory belongs to cluster {found:?}, but the configuration names \
          {wanted:?}; use that cluster's configuration, or another directory"
@@ -49,17 +49,18 @@ pub enum DataDirError {
     OtherCluster {
         /// The directory.
         path: String,
-        /// Its cluster.
+        /// The cluster name in the directory.
         found: String,
-        /// The cluster in the file.
+        /// The configured cluster name.
         wanted: String,
     },
-    /// Who this server is cannot be read or written.
+    /// The identity file cannot be read or written.
     #[error(transparent)]
     Identity(IdentityError),
-    /// Something that a promise may rest on is gone: who this server is, what it agreed to, or a
-    /// part of its log. However far it caught up, it could still vote twice in one term, or deny
-    /// an entry that it acknowledged. So it is as if wiped, and comes back only as another member.
+    /// Data on which Raft's safety depends is lost: the identity, the initial cluster, or part of
+    /// the log. Even after catching up, the server could vote twice in one term, or vote for a
+    /// candidate that lacks an entry that the server has acknowledged. It can therefore rejoin only
+    /// as a new member.
     #[error(
         "{path}: {what}. The server has lost history: it cannot safely vote or acknowledge \
          entries, so it does not start. It can rejoin only as a new member with an empty data \
@@ -68,7 +69,7 @@ pub enum DataDirError {
     LostHistory {
         /// The file or directory.
         path: String,
-        /// What is wrong with it.
+        /// A description of the loss.
         what: String,
     },
     /// The log cannot be used.
@@ -116,7 +117,7 @@ impl From<LogError> for DataDirError {
     }
 }
 
-/// What to say of a log that is not the server's own.
+/// The error text for a log whose ID differs from the one in the identity.
 pub(in super::super) fn other_log(found: LogId, expected: LogId) -> String {
     format!(
         "it contains log {found}, but this server's log is {expected}: the directory was swapped \
@@ -170,7 +171,7 @@ impl DataDirError {
         source.get_ref().is_some_and(|cause| cause.is::<UnfinishedRestore>())
     }
 
-    /// Whether this is damage to the data, rather than a mistake or a failure of the machine.
+    /// Whether the error indicates damaged data, rather than an operator error or a system failure.
     #[must_use]
     pub fn is_damage(&self) -> bool {
         match self {

@@ -39,7 +39,7 @@ impl DataDir {
     }
 
     /// Bootstraps a cluster: creates the log, whose first entry is the initial configuration. Call
-    /// it only while [`is_founded`](Self::is_founded) is false. It can be repeated after a crash.
+    /// it only while [`is_founded`](Self::is_founded) is false. It can be retried after a crash.
     ///
     /// # Errors
     /// The disk failed, or the directory is in use; see [`DataDirError::is_already_initialized`].
@@ -64,7 +64,7 @@ impl DataDir {
     }
 
     /// Joins the existing cluster that was bootstrapped with `initial_cluster` and has added this
-    /// server, and creates an empty log. It can be repeated after a crash.
+    /// server, and creates an empty log. It can be retried after a crash.
     ///
     /// # Errors
     /// As for [`create_cluster`](Self::create_cluster).
@@ -95,8 +95,8 @@ impl DataDir {
         DataDirError::already_initialized(self.path(""), cluster, self.is_founded())
     }
 
-    /// The log that a crash left during its creation, if any. The identity has no log yet, so a log
-    /// that was used shows that the identity is an old copy.
+    /// Returns the log that an interrupted bootstrap or join has left, if any. The identity records
+    /// no log yet, so a log that was used proves that the identity is an old copy.
     fn find_unused_log(&self) -> Result<Option<wal::Summary>, DataDirError> {
         let (log, path) = (self.log_disk()?, self.path(LOG));
         let io = |source| DataDirError::Io { path: path.clone(), source };

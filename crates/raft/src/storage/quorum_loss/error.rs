@@ -1,4 +1,4 @@
-//! Why no new cluster was made, of a directory or of a saved snapshot.
+//! The errors of a quorum-loss recovery and of a snapshot restore.
 
 use wal::BackupError;
 
@@ -9,36 +9,37 @@ use super::super::snapshot_file::SnapshotError;
 use crate::node::{ConfigurationError, NodeId};
 use crate::storage::state_machine::Undecodable;
 
-/// Why a directory was not recovered or restored. Nothing that counts was changed.
+/// The reason why a recovery or a restore failed. The existing data was not changed.
 #[derive(Debug, thiserror::Error)]
 pub enum QuorumLossError {
-    /// It is no server's.
+    /// The directory is not a data directory.
     #[error("{path}: not a server data directory")]
     NoServer {
         /// The directory.
         path: String,
     },
-    /// It belongs to another cluster than was said.
+    /// The directory belongs to a different cluster than the one specified.
     #[error("{path}: this directory belongs to cluster {found:?}, not {given:?}")]
     OtherCluster {
         /// The directory.
         path: String,
-        /// Its cluster.
+        /// The cluster name in the directory.
         found: String,
-        /// The one that was named.
+        /// The specified cluster name.
         given: String,
     },
-    /// Something that the new cluster needs cannot be read in it.
+    /// A setting that the new cluster needs was not specified and cannot be read from the
+    /// directory.
     #[error("{path}: cannot read {what} from this directory, so it must be specified")]
     Unknown {
         /// The directory.
         path: String,
-        /// What it is.
+        /// The name of the setting.
         what: &'static str,
         /// The usual command-line option for it. The message does not include it.
         option: &'static str,
     },
-    /// It never had anything to serve.
+    /// The server never finished bootstrapping or joining a cluster, so it has no data.
     #[error("{path}: nothing to recover: {id} was never an active member of a cluster")]
     NeverServed {
         /// The directory.
@@ -46,7 +47,7 @@ pub enum QuorumLossError {
         /// The server.
         id: NodeId,
     },
-    /// All that its cluster needs is in it.
+    /// The server is the only voter and its data is intact, so it can start normally.
     #[error("{path}: {id} is the only voter of its cluster and all its current data is intact")]
     NotNeeded {
         /// The directory.
@@ -54,18 +55,18 @@ pub enum QuorumLossError {
         /// The server.
         id: NodeId,
     },
-    /// Its server has found that its state differs from that of other members.
+    /// The server is quarantined, because its state differs from that of other members.
     #[error("{path}: this server's data differs from that of other members, and may be wrong")]
     Quarantined {
-        /// The note that says so.
+        /// The quarantine file.
         path: String,
     },
-    /// Nothing in it can be served.
+    /// No state can be recovered from the directory.
     #[error("{path}: no data can be recovered: {why}")]
     Nothing {
         /// The directory.
         path: String,
-        /// Why.
+        /// The reason, followed by the damage that was found.
         why: String,
     },
     /// A snapshot is restored only into an empty directory.
@@ -76,16 +77,16 @@ pub enum QuorumLossError {
         /// One of its files or directories.
         found: String,
     },
-    /// It cannot be used or read.
+    /// The directory cannot be opened, read or written.
     #[error(transparent)]
     DataDir(#[from] DataDirError),
     /// An entry needs another version of this program.
     #[error(transparent)]
     Undecodable(#[from] Undecodable),
-    /// The server cannot be a cluster as it was described.
+    /// The configuration of the new cluster is invalid.
     #[error("cannot create the new cluster: {0}")]
     Members(#[from] ConfigurationError),
-    /// Its log cannot be copied to be worked on.
+    /// The log cannot be copied to the scratch directory.
     #[error("cannot make a working copy of the log: {0}")]
     Copy(#[from] BackupError),
 }

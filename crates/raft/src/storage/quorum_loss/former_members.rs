@@ -23,7 +23,7 @@ pub(super) fn write(
 
 impl DataDir {
     /// The other members of the cluster from which this server was recovered. Operators may edit or
-    /// delete the file, so whatever cannot be read is skipped.
+    /// delete the file, so invalid lines are skipped.
     #[must_use]
     pub fn former_members(&self) -> Vec<ServerAddr> {
         let Ok(Some(Ok(text))) = read_note(self.notes().as_ref(), NAME) else { return Vec::new() };

@@ -1,33 +1,40 @@
-//! The way out for the last survivor: out of the directory of a server whose cluster has lost its
-//! majority for good, a cluster of this one server is made, with everything that can be served of
-//! it. The new cluster has an id of its own and the server another incarnation, so that nobody of
-//! the old cluster can ever vote, or count, in the new one.
+//! Quorum-loss recovery: creates a single-server cluster from the data directory of a server whose
+//! cluster has permanently lost its majority. The new cluster has a new cluster ID and the server
+//! has a new incarnation, so no member of the old cluster can vote in it or count toward its
+//! quorum.
 //!
-//! It is made beside what counts and is nothing until it counts itself, by one change of the
-//! directory:
+//! The new cluster is written to a subdirectory, next to the old data:
 //!
 //! ```text
-//! identity             says that the N-th recovery counts: replaced by one rename, last of all
-//! identity.before-N    the identity that it replaced, or a word where that was gone: it is there
-//!                      from the moment at which the N-th recovery may count
-//! founding, log/, snapshots/    as they were: never written to
-//! recovered-N/         founding, log/, snapshots/ of the new cluster
+//! identity                      names the active recovery, N
+//! identity.before-N             the recovery marker: a copy of the replaced identity, or a
+//!                               placeholder if that was lost
+//! founding, log/, snapshots/    the old data, which a recovery never modifies
+//! recovered-N/                  founding, log/ and snapshots/ of the new cluster
 //! recovered-N/former-members    the other members of the old cluster
-//! recovered-N/scratch/ a copy of the log while it is worked on, empty afterwards
+//! recovered-N/scratch/          a working copy of the old log, empty afterwards
 //! ```
 //!
-//! Whenever the power goes, the directory is the old cluster's or the new one's, whole. What an
-//! interrupted attempt left is thrown away by the next, as long as the identity says that it does
-//! not count. Where the identity is lost, nothing is thrown away: the latest recovery that may
-//! count is what is recovered, beside all that is there.
+//! # Steps
 //!
-//! The state is what the newest whole snapshot and the log behind it give, all the log: which of
-//! its last entries were committed only the lost servers knew. It becomes a snapshot of the new
-//! cluster, whose log begins behind it. So no entry of the old cluster, and no configuration that
-//! lists its servers, is in the new one's log. Its indexes go on behind a [`Gap`].
+//! 1. Load the newest intact snapshot and apply the whole log after it. Entries that are not known
+//!    to be committed are applied too, because the lost servers may have committed them.
+//! 2. Skip a [`Gap`] of indexes, and write the state to `recovered-N/` as a snapshot with an empty
+//!    log after it. The new log thus has no entry or configuration of the old cluster.
+//! 3. Write the recovery marker `identity.before-N`.
+//! 4. Replace `identity` with one that names recovery N. This rename is the commit point.
 //!
-//! `restore` makes such a cluster out of a saved snapshot, in an empty directory. `stopped` only
-//! reads the state, for a backup.
+//! # Crash safety
+//!
+//! Each step is durable before the next begins. After a crash before the rename, the identity still
+//! selects the old data, and the next attempt clears `recovered-N/`. After the rename, it selects
+//! the complete new cluster.
+//!
+//! If the identity is lost, it is unknown which recovery was committed, so nothing is deleted. The
+//! latest recovery with a marker is used as the source, and the result gets an unused number.
+//!
+//! The `restore` module creates a cluster from a saved snapshot, in an empty directory. The
+//! `stopped` module only reads the state, for a backup.
 
 mod error;
 mod former_members;
@@ -67,53 +74,54 @@ pub use target::{Gap, StreamedState};
 /// Computes the ID by which clients know a member.
 type MemberNumber = fn(&Configuration, Member) -> u64;
 
-/// What the person who asks for a recovery says. What the directory says too must be the same.
+/// The operator's options for a recovery. The cluster name and the server ID must match those in
+/// the data directory, if it records them.
 #[derive(Clone, Debug, Default)]
 pub struct RecoveryOptions {
     /// The name of the cluster.
     pub cluster: Option<String>,
-    /// The server, should the directory not say any more whose it is.
+    /// The server's ID. It is required if the identity is lost.
     pub id: Option<NodeId>,
-    /// Where the server listens, if not where its cluster knew it.
+    /// The server's new address. The default is its address in the old cluster.
     pub address: Option<String>,
 }
 
-/// What becomes of a directory that is recovered: what is there, what is not known, what is lost.
+/// The outcome of a recovery: the data that was found, kept and lost.
 #[derive(Clone, Debug)]
 pub struct RecoveryReport {
-    /// The server as it was, if its identity can be read.
+    /// The old member, if its identity is readable.
     pub before: Option<Member>,
-    /// The server as it will be.
+    /// The member of the new cluster.
     pub server: Member,
-    /// Where it listens.
+    /// The server's address in the new cluster.
     pub address: String,
-    /// The name of the cluster, the old one's and the new one's.
+    /// The name of the cluster, which a recovery does not change.
     pub cluster: String,
-    /// The id of the old cluster, if it can be read.
+    /// The ID of the old cluster, if it is readable.
     pub old_cluster: Option<ClusterId>,
-    /// The id of the new one.
+    /// The ID of the new cluster.
     pub new_cluster: ClusterId,
-    /// Who belonged to the old cluster, as far as this directory knows.
+    /// The latest configuration of the old cluster in this directory.
     pub members: Configuration,
-    /// The newest snapshot that can be read. All it covers was committed.
+    /// The position of the newest readable snapshot. All entries up to it were committed.
     pub snapshot: Option<Position>,
-    /// The position before the log and its end, if there is a log.
+    /// The position before the log's first entry and that of its last entry, if there is a log.
     pub log: Option<(Position, Position)>,
-    /// The highest term that this server took part in, as far as is known.
+    /// The highest term that the directory records.
     pub term: Term,
-    /// The last entry of which the effect is kept.
+    /// The last entry that was applied to the recovered state.
     pub kept: Position,
-    /// How many indexes behind it the new cluster skips.
+    /// The number of indexes after `kept` that the new cluster skips.
     pub gap: u64,
-    /// What of this directory is lost, and why, in words.
+    /// A description of each loss or damage that was found.
     pub losses: Vec<String>,
-    /// Where what is replaced stays.
+    /// The directory in which the old data remains.
     pub old_path: String,
-    /// Where the new one lies.
+    /// The directory of the new cluster's data.
     pub new_path: String,
 }
 
-/// A new cluster that was made and does not count yet. Nobody else can use the directory meanwhile.
+/// A recovery that is prepared but not yet committed. It holds the lock of the data directory.
 #[derive(Debug)]
 pub struct QuorumLossRecovery {
     disk: Arc<dyn Disk>,
@@ -124,13 +132,13 @@ pub struct QuorumLossRecovery {
 }
 
 impl QuorumLossRecovery {
-    /// Makes a cluster of one server out of a directory, as whatever can be served of it, and
-    /// changes nothing of what is there. `empty` makes the state machine that the log's first entry
-    /// is applied to, and `draw` the server's new incarnation.
+    /// Writes a single-server cluster with all the state that can be recovered from `disk`, without
+    /// changing the existing data. `empty` creates the state machine to which the log's first entry
+    /// is applied, and `draw` generates the server's new incarnation.
     ///
     /// # Errors
-    /// The directory is in use or no server's, what was said contradicts it, or nothing in it can
-    /// be served. What was made by then is removed.
+    /// The directory is in use or is not a data directory, `wanted` contradicts it, or no state can
+    /// be recovered. The files written so far are removed.
     pub fn prepare<M: StateMachine>(
         disk: Arc<dyn Disk>,
         wanted: &RecoveryOptions,
@@ -191,23 +199,24 @@ impl QuorumLossRecovery {
                 Ok(Self { disk: Arc::clone(&disk), target, identity, report, _lock: lock })
             }
             Err(error) => {
-                // The error is what counts, and the next attempt clears it as well.
+                // The original error matters more, and the next attempt clears the target again.
                 let _ = target.clear();
                 Err(error)
             }
         }
     }
 
-    /// What becomes of the directory if this is carried out.
+    /// Describes the result that [`carry_out`](Self::carry_out) would have.
     #[must_use]
     pub fn report(&self) -> &RecoveryReport {
         &self.report
     }
 
-    /// Makes the new cluster count. From here on the old one has lost this server, for good.
+    /// Commits the recovery. The server then no longer belongs to the old cluster.
     ///
     /// # Errors
-    /// The disk failed. Either the old or the new cluster counts; asking again tells.
+    /// The disk failed. The directory belongs to either the old or the new cluster; another attempt
+    /// shows which.
     pub fn carry_out(self) -> Result<RecoveryReport, QuorumLossError> {
         mark_recovery(self.disk.as_ref(), self.identity.recovery)
             .map_err(|source| DataDirError::Io { path: self.disk.path(NAME), source })?;
@@ -215,17 +224,17 @@ impl QuorumLossRecovery {
         Ok(self.report)
     }
 
-    /// Removes what was made.
+    /// Removes the files of the prepared cluster.
     ///
     /// # Errors
-    /// The disk failed. What is left is of no harm.
+    /// The disk failed. The remaining files are harmless.
     pub fn abandon(self) -> Result<(), QuorumLossError> {
         Ok(self.target.clear()?)
     }
 }
 
-/// Marks that a recovery is about to count, with a copy of the identity that it replaces, as far as
-/// that can be read.
+/// Durably writes the marker of a recovery that is about to be committed. The marker contains a
+/// copy of the old identity file, if that is readable.
 fn mark_recovery(disk: &dyn Disk, recovery: u32) -> io::Result<()> {
     let copy = replaced_identity(recovery);
     if disk.list()?.contains(&copy) {
@@ -248,10 +257,10 @@ fn mark_recovery(disk: &dyn Disk, recovery: u32) -> io::Result<()> {
     disk.sync()
 }
 
-/// What a mark says where there was no identity to keep.
+/// The contents of a recovery marker if the old identity file is missing or unreadable.
 const NO_IDENTITY: &[u8] = b"the identity that this recovery replaced was gone\n";
 
-/// A lock is made where there is none, so this is asked before.
+/// Checks that `disk` is a data directory. This must precede locking, which creates the lock file.
 fn check_is_data_dir(disk: &dyn Disk) -> Result<(), QuorumLossError> {
     let path = disk.path("");
     let names = disk.list().map_err(|source| DataDirError::Io { path: path.clone(), source })?;
@@ -269,7 +278,7 @@ fn check_is_data_dir(disk: &dyn Disk) -> Result<(), QuorumLossError> {
     }
 }
 
-/// What the directory says of its server and its cluster.
+/// The server and the cluster to which the directory belongs before the recovery.
 struct OldServer {
     path: String,
     active_dir: Arc<dyn Disk>,
@@ -277,7 +286,7 @@ struct OldServer {
     member: Option<Member>,
     initial_cluster: Option<InitialCluster>,
     cluster: String,
-    /// The recovery that this is.
+    /// The number of the recovery that is being prepared.
     recovery: u32,
     losses: Vec<String>,
 }
@@ -322,13 +331,14 @@ impl OldServer {
         };
         let cluster = cluster.ok_or_else(|| unknown("the cluster name", "--cluster NAME"))?;
         note_data_loss_marker(active_dir.as_ref(), &mut losses)?;
-        // Without an identity nothing says what counts, so nothing that is there is touched.
+        // Without an identity, any earlier recovery may be the active one, so this recovery takes
+        // an unused number and overwrites none of them.
         let latest = identity.map_or(recoveries.highest, |identity| identity.recovery);
         let recovery = latest.saturating_add(1);
         Ok(Self { path, active_dir, id, member, initial_cluster, cluster, recovery, losses })
     }
 
-    /// Makes what the new cluster starts with, all of it durable.
+    /// Durably writes the new cluster to `target`. Returns the identity that would activate it.
     fn make_new<M: StateMachine, E: From<QuorumLossError>>(
         mut self,
         source: &RecoverySource<'_>,
@@ -392,7 +402,8 @@ impl OldServer {
         Ok((identity, report))
     }
 
-    /// A cluster of this very server, and nothing lost: a start serves all that a recovery would.
+    /// Refuses the recovery if this server is the only voter and has lost nothing, because a normal
+    /// start then serves the same data.
     fn refuse_if_not_needed(&self, members: &Configuration) -> Result<(), QuorumLossError> {
         let is_alone = !members.is_joint()
             && members.reservations().is_empty()
@@ -405,7 +416,7 @@ impl OldServer {
     }
 }
 
-/// Who the server is, if that can be read.
+/// Reads the identity. If it is missing or damaged, adds that to `losses` and returns `None`.
 fn find_identity(
     disk: &dyn Disk,
     losses: &mut Vec<String>,
@@ -424,13 +435,13 @@ fn find_identity(
     Ok(None)
 }
 
-/// What there is of earlier recoveries.
+/// The numbers of the earlier recoveries that have left files in the directory.
 struct Recoveries {
-    /// The highest number of any, carried out or not; 0 if there is none.
+    /// The highest number, whether or not that recovery was committed; 0 if there is none.
     highest: u32,
-    /// Those that have a directory, in ascending order.
+    /// The recoveries that have a directory, in ascending order.
     made: Vec<u32>,
-    /// Those that were about to count, in ascending order.
+    /// The recoveries that have a marker and so may have been committed, in ascending order.
     marked: Vec<u32>,
 }
 
@@ -449,8 +460,8 @@ fn find_recoveries(disk: &dyn Disk) -> Result<Recoveries, QuorumLossError> {
 }
 
 impl Recoveries {
-    /// Where everything lies that counted last, as far as can be told without the identity: in the
-    /// latest recovery that was about to count. If no mark is left, the latest that is whole.
+    /// Infers the active directory when the identity is lost. It is that of the latest recovery
+    /// with a marker or, if there is no marker, that of the latest complete recovery.
     fn latest_active_dir(
         &self,
         disk: &Arc<dyn Disk>,
@@ -474,7 +485,7 @@ impl Recoveries {
                     let names = active_dir
                         .list()
                         .map_err(|source| DataDirError::Io { path: active_dir.path(""), source })?;
-                    // It is written last.
+                    // This file is written last, so the recovery is complete if it exists.
                     if names.iter().any(|name| name == INITIAL_CLUSTER) {
                         whole = Some((number, active_dir));
                         break;
@@ -493,7 +504,7 @@ impl Recoveries {
     }
 }
 
-/// What an earlier repair gave up.
+/// Adds the data loss that an earlier repair has recorded to `losses`.
 fn note_data_loss_marker(
     active_dir: &dyn Disk,
     losses: &mut Vec<String>,
@@ -509,7 +520,7 @@ fn note_data_loss_marker(
     Ok(())
 }
 
-/// Notes what is lost, and goes on; any other error ends the recovery.
+/// Turns a `LostHistory` error into an item of `losses`. Any other error aborts the recovery.
 fn note<T>(
     found: Result<T, DataDirError>,
     losses: &mut Vec<String>,

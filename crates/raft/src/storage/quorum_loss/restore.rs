@@ -1,11 +1,11 @@
-//! A cluster of one server out of a saved snapshot, in an empty directory.
+//! Creates a cluster from a saved snapshot, in an empty data directory.
 //!
-//! 1. The marker `restoring` is made durable. From here on no server starts on the directory.
-//! 2. Snapshot, log and `founding` are written, as a recovery writes them.
+//! 1. The marker file `restoring` is made durable. No server starts on a directory that has it.
+//! 2. The snapshot, the log and `founding` are written, as in a recovery.
 //! 3. The identity is written into the marker, and the marker is renamed to `identity`.
 //!
-//! The last step is one rename, so marker and identity never exist together: what lies beside a
-//! marker was never served, and the next restore may remove it.
+//! The rename is atomic, so the marker and the identity never exist together. No server has
+//! therefore used the data in a directory with a marker, and the next restore may remove it.
 
 use std::io::{self, Write};
 use std::sync::Arc;
@@ -29,23 +29,23 @@ use crate::node::{
 };
 use crate::storage::state_machine::StateMachine;
 
-/// What a new file system has at its root.
+/// The directory that a newly created file system has at its root.
 const LOST_AND_FOUND: &str = "lost+found";
 
-/// The cluster that a restore makes.
+/// Describes the cluster that a restore creates.
 #[derive(Clone, Debug)]
 pub struct RestoreOptions {
-    /// Its name.
+    /// The name of the cluster.
     pub cluster: String,
-    /// Its only server.
+    /// The ID of its only server.
     pub id: NodeId,
-    /// Where others reach that server.
+    /// The address at which peers reach that server.
     pub address: String,
-    /// The lowest term with which it starts.
+    /// The minimum initial term.
     pub term: Term,
 }
 
-/// Checks that a directory with these entries is empty, or is what an unfinished restore has left.
+/// Checks that a directory listing is empty, or has only the files of an unfinished restore.
 ///
 /// # Errors
 /// [`QuorumLossError::NotEmpty`].
@@ -62,13 +62,13 @@ pub fn check_restore_target(path: &str, names: &[String]) -> Result<(), QuorumLo
     }
 }
 
-/// Makes the data directory of a new cluster with the state of a snapshot, and returns the
-/// cluster's id.
+/// Creates the data directory of a new cluster with the state of a snapshot, and returns the
+/// cluster's ID.
 ///
 /// # Errors
-/// The directory is in use or not empty, the snapshot is damaged, or the disk failed. Then the
-/// directory is as it was, or no server starts on it, or (if only the last sync failed) it is
-/// whole.
+/// The directory is in use or not empty, the snapshot is damaged, or the disk failed. The directory
+/// is then unchanged, or marked so that no server starts on it, or (if only the last sync failed)
+/// complete.
 pub fn restore_snapshot<M: StateMachine>(
     disk: &Arc<dyn Disk>,
     snapshot: &SnapshotFile,
@@ -140,7 +140,7 @@ pub fn restore_streamed(
     })
 }
 
-/// Makes the data directory of `me`, one of several members that start `cluster` with the same
+/// Creates the data directory of `me`, one of several members that start `cluster` with the same
 /// `state`. A member without the state receives it from the leader, and cannot lead before that.
 ///
 /// # Errors
@@ -175,7 +175,7 @@ pub fn restore_staged_member(
     write_directory(disk, me, |target, _| target.link_staged(cluster, snapshot, link, options))
 }
 
-/// Restores a cluster of one server. `write` is the second step.
+/// Restores a single-server cluster. `write` performs the second step of the restore.
 fn restore_with(
     disk: &Arc<dyn Disk>,
     wanted: &RestoreOptions,
@@ -210,7 +210,7 @@ fn write_directory(
     let target = RecoveryTarget::at(Arc::clone(disk)).map_err(io)?;
     target.clear_subdirectories()?;
     let stage = write(&target, &lock).inspect_err(|_| {
-        // A full disk gets its space back. If this fails too, the next restore clears it.
+        // Free the space, in case the disk is full. If this fails too, the next restore does it.
         let _ = target.clear_subdirectories();
     })?;
     Ok(commit(disk.as_ref(), &first_identity(server, stage, 0)).map_err(io)?)

@@ -1,4 +1,4 @@
-//! Reads the state of a stopped server as a recovery does, and changes nothing in its directory.
+//! Reads the state of a stopped server as a recovery does, without changing its data directory.
 
 use std::sync::Arc;
 
@@ -14,17 +14,19 @@ use super::surviving_state::{RecoverySource, SurvivingState};
 use crate::node::SnapshotPoint;
 use crate::storage::state_machine::StateMachine;
 
-/// The newest snapshot of a directory and all of its log. No server can start there meanwhile.
+/// The state of a stopped server: its newest snapshot with the whole log applied. This value holds
+/// the directory's lock, so no server can start on the directory.
 #[derive(Debug)]
 #[non_exhaustive]
 pub struct StoppedState<M> {
-    /// It has applied every entry, committed or not. Its attachments are not verified.
+    /// The state machine, which has applied every entry, committed or not. Its attachments are not
+    /// verified.
     pub machine: M,
     /// The last entry, and the members at that entry.
     pub point: SnapshotPoint,
     /// Whether the directory has a snapshot.
     pub has_snapshot: bool,
-    /// The error that says that the state may be wrong, if the server is quarantined.
+    /// The quarantine error, if the server is quarantined. The state may then be wrong.
     pub quarantine: Option<QuorumLossError>,
     /// The directory's identity and its lock.
     pub report: DataDirReport,

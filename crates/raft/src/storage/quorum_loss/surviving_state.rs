@@ -1,5 +1,5 @@
-//! What can be served of a directory: the newest whole snapshot and the log behind it. The log is
-//! copied and the copy is worked on, so that the directory stays as it is.
+//! Rebuilds the state of a data directory from its newest intact snapshot and the log after it.
+//! Opening or salvaging a log modifies it, so both are done on a copy.
 
 use std::sync::Arc;
 
@@ -21,31 +21,32 @@ use crate::node::{
 };
 use crate::storage::state_machine::StateMachine;
 
-/// Entries that are read at once.
+/// The maximum size of the entries in one read.
 const PORTION_BYTES: u64 = 4 << 20;
 
-/// Where a recovery finds and puts things.
+/// The directories and settings with which a recovery reads the old data.
 pub(super) struct RecoverySource<'a> {
-    /// What is recovered.
+    /// The directory with the old log and snapshots.
     pub(super) active_dir: Arc<dyn Disk>,
-    /// Where the log is copied to.
+    /// The directory to which the log is copied.
     pub(super) scratch: &'a Arc<dyn Disk>,
     pub(super) lock: &'a Arc<wal::Lock>,
     pub(super) options: &'a LogOptions,
-    /// Where the machine may keep data of a snapshot that has no attachments.
+    /// The place where the state machine may store data while it loads a snapshot that has no
+    /// attachments.
     pub(super) spill: Option<&'a Attachments>,
 }
 
-/// All that a directory gives.
+/// The state that could be rebuilt from a data directory.
 pub(super) struct SurvivingState<M> {
     pub(super) machine: M,
-    /// The last entry that it has applied.
+    /// The last entry that `machine` has applied.
     pub(super) position: Position,
     pub(super) snapshot: Option<Position>,
     pub(super) log: Option<(Position, Position)>,
-    /// The highest term that it knows of.
+    /// The highest term in the hard state, the log and the snapshot.
     pub(super) term: Term,
-    /// The newest configuration that it knows of, committed or not.
+    /// The newest readable configuration, committed or not.
     pub(super) members: Configuration,
     pub(super) losses: Vec<String>,
 }
@@ -56,7 +57,8 @@ impl<M: StateMachine> SurvivingState<M> {
         Self { machine, position, snapshot: None, log: None, term, members, losses }
     }
 
-    /// Applies the log behind the position, as far as it goes.
+    /// Applies the entries after `position`, up to the end of the log or the first command that
+    /// cannot be applied because of damage.
     fn apply(&mut self, log: &mut LogStore) -> Result<(), QuorumLossError> {
         let last = log.last().index;
         while self.position.index < last {
@@ -85,7 +87,7 @@ impl<M: StateMachine> SurvivingState<M> {
                 ReadBack::Lost(CorruptEntry {
                     position, kind: EntryKind::Configuration, ..
                 }) => {
-                    // The state does not depend on who the members were.
+                    // The state machine does not depend on configurations, so replay continues.
                     let what = format!("entry {position}, a membership configuration, is damaged");
                     self.losses.push(what);
                     self.machine.advance(position.index);
@@ -103,7 +105,8 @@ impl<M: StateMachine> SurvivingState<M> {
         Ok(())
     }
 
-    /// Entries that cannot be applied may have added members, which could still be serving.
+    /// Reads the configurations among the entries that were not applied. They may have added
+    /// members that are still running.
     fn read_later_members(&mut self, log: &mut LogStore) -> Result<(), QuorumLossError> {
         let (mut read, last) = (self.position.index, log.last().index);
         while read < last {
@@ -161,7 +164,8 @@ impl RecoverySource<'_> {
         Ok(surviving)
     }
 
-    /// Reads everything. `nothing` makes the error of a directory that gives nothing.
+    /// Loads the newest intact snapshot and applies the log. `nothing` builds the error for a
+    /// directory from which no state can be recovered.
     pub(super) fn replay<M: StateMachine>(
         &self,
         founders: Configuration,
@@ -229,7 +233,7 @@ impl RecoverySource<'_> {
         }
     }
 
-    /// The newest snapshot that is whole.
+    /// Loads the newest intact snapshot, and adds each newer, damaged one to `losses`.
     fn newest_snapshot<M: StateMachine>(
         &self,
         losses: &mut Vec<String>,
@@ -261,7 +265,8 @@ impl RecoverySource<'_> {
         Ok(None)
     }
 
-    /// Copies the log and opens the copy, after giving up what keeps it from being opened.
+    /// Copies the log, salvages the copy if damage prevents opening it, and opens it. Returns
+    /// `None` if the log is missing or no part of it is readable.
     fn open_copy(&self, losses: &mut Vec<String>) -> Result<Option<LogStore>, QuorumLossError> {
         let io = |source| DataDirError::Io { path: self.active_dir.path(LOG), source };
         let log = self.active_dir.subdirectory(LOG).map_err(io)?;
@@ -290,7 +295,7 @@ impl RecoverySource<'_> {
             copy.mend().map_err(LogError::Open)?;
         }
         drop(copy);
-        // One thread suffices for what nobody waits for.
+        // This log serves no clients, so it needs no background threads.
         let mut options = self.options.clone();
         (options.preallocation, options.log_io) = (Preallocation::Inline, LogIo::Inline);
         let scratch = Arc::clone(self.scratch);
@@ -299,13 +304,14 @@ impl RecoverySource<'_> {
         Ok(Some(log))
     }
 
-    /// The damage was found in the copy of the log, which the operator does not know.
+    /// Formats `damage` with the paths of the original log, which the operator knows, instead of
+    /// those of the copy.
     fn with_original_paths(&self, damage: &OpenError) -> String {
         let original = self.active_dir.path(&format!("{LOG}/"));
         damage.to_string().replace(&self.scratch.path(""), &original)
     }
 
-    /// What is lost of a damaged log.
+    /// Describes the damage and the entries that a salvage keeps and discards.
     fn described(&self, plan: &Plan) -> String {
         let Plan { damage, start, last, given_up, .. } = plan;
         let damage = self.with_original_paths(damage);
@@ -323,7 +329,7 @@ impl RecoverySource<'_> {
     }
 }
 
-/// Why nothing can be served, with what is damaged.
+/// Appends the losses to the reason why nothing can be recovered, one per line.
 fn explained(why: String, losses: &[String]) -> String {
     losses.iter().fold(why, |text, loss| format!("{text}\n{loss}"))
 }

@@ -1,5 +1,5 @@
-//! Writes the new cluster of a recovery or a restore. Nothing of it counts before an identity names
-//! it.
+//! Writes the files of the new cluster for a recovery or a restore. No server uses them until the
+//! caller has written an identity that refers to them.
 
 use std::io::{self, Write};
 use std::sync::Arc;
@@ -23,19 +23,20 @@ use crate::node::{
 };
 use crate::storage::state_machine::StateMachine;
 
-/// Where the log is copied to, to be worked on.
+/// The subdirectory for the working copy of the old log.
 const SCRATCH: &str = "scratch";
 
-/// No cluster reaches a higher index or term, and counting on from one could overflow.
+/// The highest initial index or term. No real cluster reaches it, and incrementing a higher value
+/// could eventually overflow.
 const COUNTER_MAX: u64 = u64::MAX / 2;
 
-/// The log indexes that a new cluster skips. The old cluster may have gone on beyond the state that
-/// is kept, and a number that a client has from there must mean nothing in the new one.
+/// The log indexes that a new cluster skips. The old cluster may have advanced beyond the recovered
+/// state, and the new cluster must not reuse an index or revision that clients have seen there.
 #[derive(Debug)]
 pub struct Gap<M> {
-    /// How many.
+    /// The number of indexes to skip.
     pub entries: u64,
-    /// Raises the machine's applied index by so many, and its own counters with it.
+    /// Advances the state machine's applied index by the given number, and its own counters too.
     pub skip: fn(&mut M, u64),
 }
 
@@ -45,18 +46,18 @@ pub struct Gap<M> {
 pub struct StreamedState<W> {
     /// The index that the state has applied.
     pub index: Index,
-    /// Its [version](StateMachine::state_version).
+    /// The [version](StateMachine::state_version) of the state.
     pub version: u16,
-    /// Writes it as [`StateMachine::write`] does.
+    /// Writes the state as [`StateMachine::write`] does.
     pub write: W,
 }
 
-/// What a new cluster starts with.
+/// The initial state of a new cluster, before the gap is skipped.
 pub(super) struct InitialState<M> {
     pub(super) machine: M,
     /// The last entry that the machine has applied.
     pub(super) position: Position,
-    /// The highest term that is known.
+    /// The highest known term.
     pub(super) term: Term,
     pub(super) gap: Gap<M>,
 }
@@ -85,7 +86,7 @@ pub(super) struct RecoveryTarget {
 }
 
 impl RecoveryTarget {
-    /// The directory of a recovery, and its scratch directory.
+    /// Opens the directory of a recovery, and also returns its scratch directory.
     pub(super) fn open(
         disk: &Arc<dyn Disk>,
         recovery: u32,
@@ -99,7 +100,7 @@ impl RecoveryTarget {
         open().map_err(|source| DataDirError::Io { path: disk.path(&name), source })
     }
 
-    /// This very directory.
+    /// Uses `active_dir` itself as the target, without a scratch directory.
     pub(super) fn at(active_dir: Arc<dyn Disk>) -> io::Result<Self> {
         let log = active_dir.subdirectory(LOG)?;
         let snapshots = active_dir.subdirectory(SNAPSHOTS)?;
@@ -110,19 +111,19 @@ impl RecoveryTarget {
         self.active_dir.path("")
     }
 
-    /// Removes whatever is in it.
+    /// Removes all files from the target and its subdirectories.
     pub(super) fn clear(&self) -> Result<(), DataDirError> {
         empty(&self.active_dir)?;
         self.clear_subdirectories()
     }
 
-    /// Removes log and snapshots.
+    /// Removes the log, the snapshots and the scratch files.
     pub(super) fn clear_subdirectories(&self) -> Result<(), DataDirError> {
         [&self.log, &self.snapshots].into_iter().chain(&self.scratch).try_for_each(empty)
     }
 
-    /// Writes all that the new cluster starts with, and reads it back: a snapshot of the state, and
-    /// a log that begins behind it. `configuration` has the members of `initial_cluster`.
+    /// Skips the gap, then writes and verifies a snapshot of the state and an empty log that starts
+    /// after it. `configuration` has the members of `initial_cluster`.
     pub(super) fn write<M: StateMachine>(
         &self,
         initial_cluster: &InitialCluster,
@@ -185,7 +186,8 @@ impl RecoveryTarget {
         self.write_log(initial_cluster, position, position.term, options)
     }
 
-    /// Writes a log that begins after the snapshot at `position`, and then the cluster.
+    /// Writes an empty log that starts after the snapshot at `position`, and reopens it to verify
+    /// it. The initial cluster is written last, which marks the directory as complete.
     fn write_log(
         &self,
         initial_cluster: &InitialCluster,
@@ -212,8 +214,9 @@ impl RecoveryTarget {
         Ok(Stage::Member { cluster: initial_cluster.cluster_id(), log: log_id })
     }
 
-    /// Writes the log of a member that has received nothing yet. It knows the voters, because the
-    /// first leader may need its vote. It is not among them, so it never leads without the state.
+    /// Writes the log of a member that has no state yet. Its configuration lists the other voters,
+    /// because the first leader may need its vote. It lists `me` as a learner, so that this member
+    /// cannot become leader without the state.
     pub(super) fn write_without_state(
         &self,
         cluster: &InitialCluster,
