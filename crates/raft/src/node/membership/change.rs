@@ -1,6 +1,9 @@
-//! What may change in a cluster's membership, and the configurations that lead there. Every change
-//! takes the same way: a joint configuration, in which the voters before and after must both
-//! agree, then the new one alone (dissertation 4.3). Pure: no node, no log.
+//! The possible membership changes, and the configurations that implement them. These are pure
+//! functions of a configuration, with no access to a node or a log.
+//!
+//! Every change takes two steps (dissertation 4.3): first a joint configuration, in which a
+//! decision needs a majority of the old voters and a majority of the new voters, and then the new
+//! configuration alone.
 
 use crate::node::membership::{
     Configuration, ConfigurationError, ConfigurationParts, Learner, LearnerPlan, Voter,
@@ -10,84 +13,85 @@ use crate::node::types::{Member, NodeId};
 /// A requested change of the membership.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Change {
-    /// A new server receives the log, and votes as soon as it has caught up.
+    /// Adds a learner that is promoted to voter as soon as it has caught up.
     AddVoter {
         /// The server and the incarnation of its directory.
         member: Member,
-        /// Where others reach it, as `host:port`.
+        /// The address at which other servers reach it, as `host:port`.
         address: String,
     },
-    /// A new server receives the log and does not vote until it is promoted.
+    /// Adds a learner, which receives the log but does not vote until it is promoted.
     AddLearner {
         /// The server and the incarnation of its directory.
         member: Member,
-        /// Where others reach it, as `host:port`.
+        /// The address at which other servers reach it, as `host:port`.
         address: String,
     },
-    /// A learner votes as soon as it has caught up.
+    /// Promotes a learner to voter as soon as it has caught up.
     Promote(NodeId),
-    /// A server is removed, with every incarnation that is listed.
+    /// Removes a server, with all of its listed incarnations.
     Remove(NodeId),
-    /// A new server takes the place of an old one. It learns first, and the old one is removed in
-    /// the very change that lets the new one vote. The new one may be a later incarnation of the
-    /// old one, whose directory was lost.
+    /// Replaces a server. The new server joins as a learner, and the change that promotes it also
+    /// removes the old server. The new server may be a later incarnation of the old one, whose data
+    /// directory was lost.
     Replace {
-        /// Who is replaced. If one incarnation of this server learns and another votes, the
-        /// learner.
+        /// The server to replace. If it is listed both as a learner and, in another incarnation, as
+        /// a voter, the learner is replaced.
         old: NodeId,
-        /// Who comes.
+        /// The new member.
         member: Member,
-        /// Where others reach it, as `host:port`.
+        /// The address at which other servers reach it, as `host:port`.
         address: String,
     },
 }
 
-/// Why a membership cannot be changed so, or not now. Nothing was begun.
+/// Why a membership change was rejected. The configuration is unchanged.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ChangeError {
-    /// One change at a time.
+    /// Only one change may be in progress at a time.
     #[error("another membership change is in progress; wait until it finishes")]
     Pending,
-    /// Until a leader has committed an entry of its own term, a change of an earlier leader that it
-    /// does not know may be under way (Ongaro, raft-dev, 2015-07-10).
+    /// Until a leader has committed an entry of its own term, another server may hold an
+    /// uncommitted change from an earlier leader that could still take effect (Ongaro, raft-dev,
+    /// 2015-07-10).
     #[error("the new leader has not committed an entry in its term yet; try again")]
     TermNotCommitted,
-    /// No such server.
+    /// The configuration does not list this server.
     #[error("{0} is not a member of this cluster")]
     Unknown(NodeId),
-    /// It is what it shall become.
+    /// The server is already a member, or, for a promotion, already a voter.
     #[error("{0} is already a member of this cluster")]
     AlreadyMember(NodeId),
-    /// Its promotion needs nothing but time.
+    /// The learner is already scheduled for promotion.
     #[error("{0} will become a voter as soon as it has caught up")]
     PromotionPending(NodeId),
-    /// The cluster knows this server by another directory.
+    /// The configuration lists this server with another incarnation.
     #[error("{0} has a new data directory; replace the member instead of adding it")]
     OtherIncarnation(NodeId),
-    /// Another server is about to take its place.
+    /// A replacement of this server is already in progress.
     #[error("{by} is about to replace {old}; replace or remove {by} instead")]
     BeingReplaced {
-        /// Who is to go.
+        /// The server that is being replaced.
         old: NodeId,
-        /// Who is to come.
+        /// The learner that will replace it.
         by: NodeId,
     },
-    /// A cluster without voters could never decide anything again.
+    /// A cluster without voters could never again elect a leader or commit an entry.
     #[error("the change would leave the cluster without voters")]
     NoVotersLeft,
-    /// A limit.
+    /// The configuration would have too many members.
     #[error("too many members (limit {members_max})")]
     TooMany {
         /// The limit.
         members_max: u32,
     },
-    /// A limit.
+    /// The address is empty or too long.
     #[error("an address must be 1 to {bytes_max} bytes long")]
     Address {
         /// The limit.
         bytes_max: u32,
     },
-    /// The lists would contradict each other.
+    /// The resulting configuration would be invalid.
     #[error("invalid membership change: {0}")]
     Contradiction(ConfigurationError),
 }
@@ -105,7 +109,7 @@ impl Configuration {
     /// The joint configuration that begins `change`.
     ///
     /// # Errors
-    /// It makes no sense in this configuration.
+    /// The change is not valid in this configuration.
     pub(in crate::node) fn joint_by(&self, change: &Change) -> Result<Self, ChangeError> {
         if self.is_joint() {
             return Err(ChangeError::Pending);
@@ -147,7 +151,7 @@ impl Configuration {
         self.joint_with(parts)
     }
 
-    /// What a joint configuration leads to: its voters and learners, without the outgoing half.
+    /// The configuration that follows this joint one: the same without the outgoing voters.
     pub(in crate::node) fn final_configuration(&self) -> Self {
         let mut final_configuration = self.clone();
         final_configuration.drop_outgoing();
@@ -206,7 +210,8 @@ fn remove(parts: &mut ConfigurationParts, id: NodeId) -> Result<(), ChangeError>
     Ok(())
 }
 
-/// Learners that would have replaced a removed member replace nobody.
+/// Clears `replaces` in the plan of every learner that was to replace a removed member. The learner
+/// is still promoted.
 fn forget_replaced(parts: &mut ConfigurationParts, is_gone: impl Fn(Member) -> bool) {
     for learner in &mut parts.learners {
         if let LearnerPlan::Promote { replaces } = &mut learner.plan {
@@ -225,8 +230,8 @@ fn replace(
     if parts.voters.iter().any(|voter| voter.member == member) {
         return Err(ChangeError::AlreadyMember(id));
     }
-    // A learner of that name hands on what was meant for it: a voter that was wiped twice is
-    // still to be replaced, though not by its second life.
+    // If `old` is a learner, the new member inherits its plan. For example, when a voter loses its
+    // directory twice, the third incarnation replaces the voter in place of the second.
     let place = parts.learners.iter().position(|learner| learner.member.id == old);
     let (gone, plan) = match place.map(|at| parts.learners.remove(at)) {
         Some(gone) => (gone.member, gone.plan),
@@ -250,8 +255,8 @@ fn replace(
             ChangeError::BeingReplaced { old, by }
         });
     }
-    // Whoever learns already may be given the place; its other lives may not be there, but for
-    // the one whose place it takes.
+    // The new member may already be a learner, in which case it only gets the new plan. No other
+    // incarnation of it may be listed, except the one that it replaces.
     parts.learners.retain(|learner| learner.member != member);
     let replaced = match plan {
         LearnerPlan::Promote { replaces } => replaces,
@@ -309,7 +314,7 @@ mod tests {
         Change::AddVoter { member: member(name), address: "a:1".into() }
     }
 
-    /// Where a change leads, once it is finished.
+    /// The configuration after `change` has finished.
     fn after(before: &Configuration, change: &Change) -> Result<Configuration, ChangeError> {
         let joint = before.joint_by(change)?;
         assert_eq!(joint.outgoing(), before.voters(), "the outgoing half are the voters before");

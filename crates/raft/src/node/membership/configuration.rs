@@ -1,5 +1,6 @@
-//! Who belongs to the cluster: who votes, who voted before the change that is under way, and who
-//! only learns. Its bytes stand in the log, in snapshots and in the founding charter.
+//! The members of a cluster: the voters, the outgoing voters of a change in progress, and the
+//! learners. The encoded configuration is stored in the log, in snapshots and in the bootstrap
+//! charter.
 
 use std::sync::Arc;
 
@@ -12,34 +13,35 @@ use super::urls::AddressUrls;
 use crate::node::quorum::Quorum;
 use crate::node::types::{Member, NodeId};
 
-/// A voter and where it listens.
+/// A voter and its address.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Voter {
     /// The server and the incarnation of its directory.
     pub member: Member,
-    /// Where the others reach it, as `host:port`.
+    /// The address at which other servers reach it, as `host:port`.
     pub address: String,
 }
 
-/// A server that receives the log and does not vote (4.2.1).
+/// A server that receives the log but does not vote (dissertation 4.2.1).
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Learner {
     /// The server and the incarnation of its directory.
     pub member: Member,
-    /// Where the others reach it, as `host:port`.
+    /// The address at which other servers reach it, as `host:port`.
     pub address: String,
-    /// What is to become of it.
+    /// Whether the learner is to be promoted.
     pub plan: LearnerPlan,
 }
 
-/// What is to become of a learner. The configuration says it, so any leader can carry it out.
+/// Whether a learner is to be promoted. The plan is part of the configuration, so that a later
+/// leader can carry it out.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum LearnerPlan {
     /// It remains a learner until another change promotes it.
     Stay,
-    /// It votes as soon as it has caught up.
+    /// It is promoted to voter as soon as it has caught up.
     Promote {
-        /// The voter that goes in the same change.
+        /// The voter that the promotion removes.
         replaces: Option<Member>,
     },
 }
@@ -47,23 +49,24 @@ pub enum LearnerPlan {
 /// The lists that make up a configuration, as they are encoded.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct ConfigurationParts {
-    /// Who votes; while the configuration changes, who will.
+    /// The voters. In a joint configuration, these are the new voters.
     pub voters: Vec<Voter>,
-    /// Who voted before a change that is not finished.
+    /// The old voters of a joint configuration. Otherwise empty.
     pub outgoing: Vec<Voter>,
-    /// Who only learns.
+    /// The learners.
     pub learners: Vec<Learner>,
 }
 
-/// The members of a cluster, as an entry of the log carries them. With outgoing voters it is
-/// *joint* (4.3): then a decision needs a majority of the voters and one of the outgoing voters.
+/// The members of a cluster, as recorded in a log entry. A configuration with outgoing voters is
+/// *joint* (dissertation 4.3): elections and commits then need a majority of the voters and a
+/// majority of the outgoing voters. These two sets are called its halves.
 ///
 /// Invariants:
-/// - each list is sorted by member and names no server twice, in no two incarnations;
-/// - no learner votes, in either half. Another incarnation of the same server may: a server that
-///   lost its disk learns under a new incarnation until that replaces the old one;
-/// - it lists no more members, and no longer addresses, than a cluster may have, also if it comes
-///   from the network or the disk.
+/// - each list is sorted by member and contains a server at most once, in any incarnation;
+/// - no learner is a voter in either half. Another incarnation of the same server may be: a server
+///   that has lost its disk is a learner under its new incarnation until it replaces the old one;
+/// - the number of members and the length of each address are within their limits, even if the
+///   configuration was decoded from the network or the disk.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Configuration {
     parts: ConfigurationParts,
@@ -74,40 +77,40 @@ pub struct Configuration {
     pub(super) starts: Option<Arc<Vec<RecordedStart>>>,
 }
 
-/// Why lists or bytes are not a configuration.
+/// Why member lists or encoded bytes are not a valid configuration.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ConfigurationError {
-    /// A version that this program does not know.
+    /// The encoding has a version that this program does not support.
     #[error("unsupported configuration version {0}; use the newer program that wrote it")]
     Version(u8),
-    /// Not a configuration at all.
+    /// The bytes cannot be decoded, or the reservations or URLs are invalid.
     #[error("invalid configuration: {0}")]
     Malformed(String),
-    /// The same server stands in one of its lists twice.
+    /// A server appears twice in one list.
     #[error("server {0} appears twice in the configuration")]
     Twice(Member),
-    /// The same member votes and only learns.
+    /// A member is both a voter and a learner.
     #[error("server {0} is both a voter and a learner in the configuration")]
     VoterAndLearner(Member),
-    /// A limit.
+    /// The configuration has too many members.
     #[error("too many members (limit {members_max})")]
     TooMany {
         /// The limit.
         members_max: u32,
     },
-    /// A limit.
+    /// An address is too long.
     #[error("the address of {member} is too long: {bytes} bytes (limit {bytes_max})")]
     Address {
-        /// Whose address it is.
+        /// The member with that address.
         member: Member,
-        /// How long it is.
+        /// The length of the address.
         bytes: u64,
         /// The limit.
         bytes_max: u32,
     },
 }
 
-/// The empty configuration, of a server that has not seen any.
+/// The configuration of a server that has not received one yet.
 pub(in crate::node) static EMPTY: Configuration = Configuration {
     parts: ConfigurationParts { voters: Vec::new(), outgoing: Vec::new(), learners: Vec::new() },
     reservations: Reservations::NONE,
@@ -116,15 +119,15 @@ pub(in crate::node) static EMPTY: Configuration = Configuration {
 };
 
 impl Configuration {
-    /// As many members as a cluster may have, learners included. Every commit counts them.
+    /// The maximum number of members, including learners. It bounds the work of each commit.
     pub const MEMBERS_MAX: u32 = 64;
-    /// The longest address of a member, in bytes: a host name of 253, a colon and a port.
+    /// The maximum length of an address in bytes: a host name of 253 bytes, a colon and a port.
     pub const ADDRESS_BYTES_MAX: u32 = 259;
 
-    /// Voters alone. Whatever it can say is written in it, so that the hash of a founding charter
-    /// does not depend on the program's version.
+    /// The encoding with only voters. It is used whenever it is sufficient, so that the hash of a
+    /// bootstrap charter does not depend on the program's version.
     const VOTERS_ONLY: u8 = 1;
-    /// All lists.
+    /// The encoding with all three lists.
     const ALL_PARTS: u8 = 2;
     /// All lists, then the reservations. It is written only if there are any.
     const WITH_RESERVATIONS: u8 = 3;
@@ -133,18 +136,18 @@ impl Configuration {
     /// The same, then the recorded starts. It is written only if there are any.
     const WITH_STARTS: u8 = 5;
 
-    /// A configuration of these voters alone, in any order.
+    /// A configuration with only these voters, which may be in any order.
     ///
     /// # Errors
-    /// A server is named twice, or a limit is passed.
+    /// A server appears twice, or a limit is exceeded.
     pub fn new(voters: Vec<Voter>) -> Result<Self, ConfigurationError> {
         Self::from_parts(ConfigurationParts { voters, ..ConfigurationParts::default() })
     }
 
-    /// A configuration of these lists, each in any order.
+    /// A configuration with these lists, which may be in any order.
     ///
     /// # Errors
-    /// They contradict each other, or pass a limit.
+    /// A server appears twice in a list, a learner is also a voter, or a limit is exceeded.
     pub fn from_parts(mut parts: ConfigurationParts) -> Result<Self, ConfigurationError> {
         parts.voters.sort_by_key(|voter| voter.member);
         parts.outgoing.sort_by_key(|voter| voter.member);
@@ -168,7 +171,8 @@ impl Configuration {
         if self.members().nth(members_max as usize).is_some() {
             return Err(ConfigurationError::TooMany { members_max });
         }
-        // Not `addresses`, which lists a voter of both halves once: the halves may differ.
+        // `addresses` lists a voter of both halves only once, but its two addresses may differ, so
+        // the outgoing half is checked separately.
         let outgoing = self.outgoing().iter().map(|voter| (voter.member, voter.address.as_str()));
         let too_long = |(_, address): &(Member, &str)| address.len() > bytes_max as usize;
         match self.addresses().chain(outgoing).find(too_long) {
@@ -198,64 +202,64 @@ impl Configuration {
         next.with_starts(previous.starts()).with_reservations(reservations)
     }
 
-    /// Its lists, to make another one of. They do not include reservations, URLs or starts.
+    /// The member lists, from which another configuration can be built. They do not include
+    /// reservations, URLs or starts.
     #[must_use]
     pub fn into_parts(self) -> ConfigurationParts {
         self.parts
     }
 
-    /// The voters, sorted; while it is joint, those that will vote.
+    /// The voters, sorted. In a joint configuration, these are the new voters.
     #[must_use]
     pub fn voters(&self) -> &[Voter] {
         &self.parts.voters
     }
 
-    /// Those that voted before the change that is under way, sorted. None when there is none.
+    /// The old voters of a joint configuration, sorted. Empty if the configuration is not joint.
     #[must_use]
     pub fn outgoing(&self) -> &[Voter] {
         &self.parts.outgoing
     }
 
-    /// Those that only learn, sorted.
+    /// The learners, sorted.
     #[must_use]
     pub fn learners(&self) -> &[Learner] {
         &self.parts.learners
     }
 
-    /// Whether a change is under way, so that both halves must agree.
+    /// Whether the configuration is joint, so that a decision needs a majority of each half.
     #[must_use]
     pub fn is_joint(&self) -> bool {
         !self.parts.outgoing.is_empty()
     }
 
-    /// Whose agreement decides.
+    /// The quorum rule of this configuration.
     #[must_use]
     pub fn quorum(&self) -> Quorum<'_, Voter> {
         Quorum::new(&self.parts.voters, &self.parts.outgoing)
     }
 
-    /// Those who vote in either half, each once.
+    /// The voters of both halves, without duplicates.
     pub fn voting(&self) -> impl Iterator<Item = &Voter> + '_ {
         let only_before = |voter: &&Voter| find(self.voters(), voter.member).is_none();
         self.voters().iter().chain(self.outgoing().iter().filter(only_before))
     }
 
-    /// Every member that it lists, each once: voters first, then outgoing ones, then learners.
+    /// All members, without duplicates: the voters, then the outgoing voters, then the learners.
     pub fn members(&self) -> impl Iterator<Item = Member> + '_ {
         let learners = self.learners().iter().map(|learner| learner.member);
         self.voting().map(|voter| voter.member).chain(learners)
     }
 
-    /// Every member that it lists and where it listens, each once, in the order of
-    /// [`members`](Self::members).
+    /// All members with their addresses, in the order of [`members`](Self::members).
     pub fn addresses(&self) -> impl Iterator<Item = (Member, &str)> + '_ {
         let learners = self.learners().iter();
         let learners = learners.map(|learner| (learner.member, learner.address.as_str()));
         self.voting().map(|voter| (voter.member, voter.address.as_str())).chain(learners)
     }
 
-    /// Where this server listens, in its latest incarnation: a learner's is later than that of the
-    /// voter that it replaces, and a voter's later than an outgoing one's.
+    /// The address of the latest incarnation of a server. A learner is later than the voter that it
+    /// replaces, and a voter is later than an outgoing voter.
     #[must_use]
     pub fn address_of(&self, id: NodeId) -> Option<&str> {
         let learner = self.learners().iter().find(|learner| learner.member.id == id);
@@ -264,38 +268,38 @@ impl Configuration {
         learner.or_else(|| voter().map(|voter| voter.address.as_str()))
     }
 
-    /// Where this very member listens.
+    /// The address of exactly this incarnation of a server.
     #[must_use]
     pub fn address_of_member(&self, member: Member) -> Option<&str> {
         self.addresses().find(|(listed, _)| *listed == member).map(|(_, address)| address)
     }
 
-    /// Whether this very member is listed, voting or not.
+    /// Whether `member` is a voter or a learner.
     #[must_use]
     pub fn contains(&self, member: Member) -> bool {
         self.is_voter(member) || self.learner(member).is_some()
     }
 
-    /// Whether this very member votes, in either half.
+    /// Whether `member` is a voter in either half.
     #[must_use]
     pub fn is_voter(&self, member: Member) -> bool {
         find(self.voters(), member).or_else(|| find(self.outgoing(), member)).is_some()
     }
 
-    /// Whether this very member votes once the change that is under way is finished.
+    /// Whether `member` is a voter after the change in progress, if any, has finished.
     #[must_use]
     pub fn is_incoming_voter(&self, member: Member) -> bool {
         find(self.voters(), member).is_some()
     }
 
-    /// This very member, if it only learns.
+    /// The learner record of `member`, if it is a learner.
     #[must_use]
     pub fn learner(&self, member: Member) -> Option<&Learner> {
         let at = self.learners().binary_search_by_key(&member, |learner| learner.member).ok()?;
         self.learners().get(at)
     }
 
-    /// Ends the change that is under way: from here on the voters alone decide.
+    /// Leaves the joint state, so that only the new voters form quorums.
     pub(in crate::node) fn drop_outgoing(&mut self) {
         self.parts.outgoing.clear();
         self.reservations = self.reservations.carried_into(self);
@@ -303,7 +307,7 @@ impl Configuration {
         *self = self.clone().with_starts(self.starts());
     }
 
-    /// Its bytes: a version, then the lists in postcard's encoding.
+    /// Encodes the configuration as a version byte followed by the lists in postcard format.
     #[must_use]
     pub fn encode(&self) -> Bytes {
         let ConfigurationParts { voters, outgoing, learners } = &self.parts;
@@ -319,7 +323,7 @@ impl Configuration {
         } else {
             postcard::to_vec(&(Self::ALL_PARTS, parts))
         };
-        // Writing plain data to a vector has no way to fail.
+        // Serializing plain data into a vector cannot fail.
         encoded.unwrap_or_default().into()
     }
 
@@ -366,7 +370,7 @@ fn find(voters: &[Voter], member: Member) -> Option<&Voter> {
     voters.get(voters.binary_search_by_key(&member, |voter| voter.member).ok()?)
 }
 
-/// Whether no server is named twice in a sorted list.
+/// Checks that no server appears twice in a sorted list.
 fn check_once(members: impl Iterator<Item = Member> + Clone) -> Result<(), ConfigurationError> {
     let mut pairs = members.clone().zip(members.skip(1));
     match pairs.find(|(member, next)| member.id == next.id) {

@@ -1,22 +1,23 @@
-//! Which configuration is in force: the last one in the log, from the moment it is appended and
-//! not only when it is committed (dissertation 4.1). A truncation brings the one before it back.
+//! Tracks which configuration is in effect. A server uses the last configuration in its log as soon
+//! as it is appended, without waiting for it to be committed (dissertation 4.1). If that entry is
+//! truncated, the previous configuration takes effect again.
 
 use std::collections::VecDeque;
 
 use super::configuration::{Configuration, EMPTY};
 use crate::node::types::Index;
 
-/// Every configuration that the log still holds, in its order, and two from before it: the one in
-/// force where the log begins, and the one before that. Members of that one may not know yet that
-/// they are removed.
+/// All configurations in the log, in log order, preceded by up to two compacted ones: the one in
+/// effect at the start of the log, and its predecessor. The predecessor is kept because its members
+/// may not know yet that they were removed.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(in crate::node) struct Membership {
-    /// Never empty; the last is in force.
+    /// Never empty. The last element is in effect.
     configurations: VecDeque<(Index, Configuration)>,
 }
 
 impl Membership {
-    /// `base` holds before the first of `appended`, which ascend.
+    /// `base` is in effect before the first element of `appended`, whose indexes must ascend.
     pub(in crate::node) fn new(
         base: (Index, Configuration),
         appended: impl IntoIterator<Item = (Index, Configuration)>,
@@ -24,23 +25,23 @@ impl Membership {
         Self { configurations: std::iter::once(base).chain(appended).collect() }
     }
 
-    /// The configuration in force.
+    /// The configuration in effect.
     pub(in crate::node) fn current(&self) -> &Configuration {
         self.configurations.back().map_or(&EMPTY, |(_, configuration)| configuration)
     }
 
-    /// Where the configuration in force stands in the log.
+    /// The log index of the configuration in effect.
     pub(in crate::node) fn index(&self) -> Index {
         self.configurations.back().map_or(Index(0), |(index, _)| *index)
     }
 
-    /// The configuration that was in force before the last one, if it is still known.
+    /// The predecessor of the current configuration, or the empty configuration if it is unknown.
     pub(in crate::node) fn before(&self) -> &Configuration {
         let before = self.configurations.iter().rev().nth(1);
         before.map_or(&EMPTY, |(_, configuration)| configuration)
     }
 
-    /// The places of configurations from `first` to `last`, ascending.
+    /// The indexes of the configuration entries in `first..=last`, in ascending order.
     pub(in crate::node) fn indexes_within(
         &self,
         first: Index,
@@ -50,36 +51,37 @@ impl Membership {
         indexes.filter(move |index| first <= *index && *index <= last)
     }
 
-    /// The configuration that was in force at `index`, as far back as is known.
+    /// The configuration in effect at `index`, or the oldest known one if `index` precedes it.
     pub(in crate::node) fn at(&self, index: Index) -> &Configuration {
         let after = self.configurations.partition_point(|(at, _)| *at <= index);
         self.configurations.get(after.saturating_sub(1)).map_or(self.current(), |(_, it)| it)
     }
 
-    /// A snapshot at `index` says what was in force there; what the log holds behind it stays.
+    /// Replaces the configurations up to `index` with that of a snapshot at `index`. Later
+    /// configurations are kept.
     pub(in crate::node) fn rebase(&mut self, index: Index, configuration: Configuration) {
         self.configurations.retain(|(at, _)| *at > index);
         self.configurations.push_front((index, configuration));
     }
 
-    /// The log now begins behind `index`.
+    /// Drops the configurations that are not needed after the log was compacted through `index`.
     pub(in crate::node) fn compact(&mut self, index: Index) {
         let before = self.configurations.partition_point(|(at, _)| *at <= index);
         self.configurations.drain(..before.saturating_sub(2));
     }
 
-    /// A snapshot at `index` took the place of the whole log.
+    /// Replaces all configurations, after a snapshot at `index` has replaced the whole log.
     pub(in crate::node) fn reset(&mut self, index: Index, configuration: Configuration) {
         self.configurations.clear();
         self.configurations.push_back((index, configuration));
     }
 
-    /// A configuration was appended at `index` and is in force from now on.
+    /// Records a configuration that was appended at `index`. It takes effect immediately.
     pub(in crate::node) fn append(&mut self, index: Index, configuration: Configuration) {
         self.configurations.push_back((index, configuration));
     }
 
-    /// The configuration at `index` of the log was lost, and is known again.
+    /// Records the configuration of a corrupt entry at `index` that was repaired.
     pub(in crate::node) fn insert(&mut self, index: Index, configuration: Configuration) {
         let after = self.configurations.partition_point(|(at, _)| *at < index);
         if self.configurations.get(after).is_none_or(|(at, _)| *at != index) {
@@ -87,7 +89,7 @@ impl Membership {
         }
     }
 
-    /// The log now ends at `index`: configurations above it are in force no more. True when there
+    /// Drops the configurations after `index`, where the log was truncated. Returns whether there
     /// were any.
     pub(in crate::node) fn truncate_after(&mut self, index: Index) -> bool {
         let before = self.configurations.len();
@@ -127,7 +129,7 @@ mod tests {
         assert_eq!(membership.current(), &of("s4"));
     }
 
-    /// They were once kept until the next start, however many there came to be.
+    /// The number of retained configurations must not grow with the number of changes.
     #[test]
     fn a_compaction_lets_go_of_what_the_log_no_longer_holds() {
         let of = |n: u64| Configuration::new(vec![voter(&format!("s{n}"), 1)]).unwrap();

@@ -1,12 +1,15 @@
-//! Who belongs to the cluster, and how that changes (dissertation 4).
+//! Cluster membership and membership changes (dissertation 4).
 //!
-//! - `configuration`: voters, outgoing voters and learners, as the log carries them.
-//! - `history`: which configuration is in force at an index.
-//! - `change`: what a change makes of a configuration. Every change uses joint consensus (4.3).
-//! - `reconfiguration`: how a leader carries a change out, promotes learners, and leaves.
-//! - `relocation`: how a server comes back whose address has changed.
+//! - `configuration`: the voters, outgoing voters and learners, as recorded in the log.
+//! - `history`: which configuration is in effect at an index.
+//! - `change`: the configuration that results from a change. Every change uses joint consensus
+//!   (dissertation 4.3).
+//! - `reconfiguration`: how a leader carries out a change, promotes learners, and steps down after
+//!   its own removal.
+//! - `relocation`: how a server rejoins after its address has changed.
 //! - `reservation`: places for servers that have not started yet.
-//! - `starts`: which start of a member counts, if it cannot be dialed.
+//! - `starts`: which start of a member counts in quorums if the member cannot be dialed.
+//! - `urls`: the URLs through which a member's address is reached.
 
 mod change;
 mod configuration;

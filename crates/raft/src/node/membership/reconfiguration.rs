@@ -1,12 +1,23 @@
-//! How a leader changes the members (dissertation 4.3). It appends a joint configuration, which is
-//! in force at once. When that is committed, it appends the new configuration alone. A new leader
-//! continues what it finds: the change of an earlier leader, and learners that are to be promoted
-//! (4.2.1).
+//! How a leader changes the membership, using joint consensus (dissertation 4.3).
 //!
-//! A leader that is in neither half of its newest configuration goes on leading without counting
-//! itself, transfers leadership, and steps down once that configuration is committed (4.2.2). That
-//! happens to a leader that removed itself, and to a learner that had to be elected because no
-//! other server held the longest log (databendlabs/openraft#2091).
+//! 1. The leader appends the joint configuration, which takes effect immediately.
+//! 2. When that entry is committed, the leader appends the new configuration alone.
+//! 3. When that entry is committed, the change is finished.
+//!
+//! Servers adopt a configuration at different times, so two configurations can be in use at once.
+//! Every quorum of the joint configuration contains a majority of the old voters and a majority of
+//! the new voters, so it intersects the quorums of both neighbors. The new configuration is
+//! appended only after the joint one is committed, and from then on no server can win an election
+//! with the old one. The old and the new voters therefore never decide independently.
+//!
+//! All steps are recorded in the log. After a crash, the next leader continues any change that it
+//! finds there, and promotes the learners that are to become voters (dissertation 4.2.1).
+//!
+//! A leader that is in neither half of its newest configuration continues to lead, but does not
+//! count itself in quorums. It tries to transfer leadership, and steps down once that configuration
+//! is committed (dissertation 4.2.2). This applies to a leader that has removed itself, and to a
+//! learner that had to be elected because no other server had the most up-to-date log
+//! (databendlabs/openraft#2091).
 
 use std::collections::BTreeMap;
 
@@ -18,42 +29,43 @@ use crate::node::replication::{Entries, Progress, ProposeError};
 use crate::node::role::Role;
 use crate::node::types::{Entry, EntryKind, Index, Member, Payload};
 
-/// What a leader keeps about the membership.
+/// A leader's state for membership changes.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(in crate::node) struct Reconfiguration {
-    /// The joint entry of the change whose end is to be reported.
+    /// The index of the joint configuration of the change whose end must be reported.
     asked: Option<Index>,
-    /// The last configuration that this leader has found committed, and not joint.
+    /// The index of the last non-joint configuration that this leader has seen committed.
     finished: Index,
-    /// How learners that are to vote catch up.
+    /// The current catch-up round of each learner that is to be promoted.
     catch_ups: BTreeMap<Member, CatchUp>,
-    /// Removed members that may not know it yet.
+    /// Set while removed members may not know of their removal.
     removal_notice: Option<RemovalNotice>,
 }
 
-/// A round of catching up (4.2.1): the learner shall hold everything that the log held when the
-/// round began.
+/// A catch-up round (dissertation 4.2.1). It ends when the learner has all entries that the leader
+/// had at the start of the round.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 struct CatchUp {
     target: Index,
     ticks: u32,
 }
 
-/// A configuration without some members is committed; they are still sent appends, so that they
-/// learn it.
+/// The period after a removal is committed. The leader still sends appends to the removed members,
+/// so that they learn of the commit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 struct RemovalNotice {
-    /// The heartbeat sequence number at that time. Every message with a later one carries that
-    /// commit index.
+    /// The heartbeat sequence number at the time of the commit. Every message with a higher number
+    /// carries a commit index that covers the removal.
     heartbeat_seq: u64,
     ticks: u32,
 }
 
 impl Reconfiguration {
-    /// Takes the change whose end is to be reported, with what is known of its outcome.
+    /// Takes the change whose end must be reported, with its outcome as far as it is known.
     pub(in crate::node) fn take_asked(&mut self, commit: Index) -> Option<ChangeEnded> {
         let index = self.asked.take()?;
-        // Any later leader finishes a change whose joint configuration is committed.
+        // Every later leader has a committed joint configuration (Leader Completeness), and will
+        // finish the change.
         let certain = commit >= index;
         let outcome = if certain { ChangeOutcome::Certain } else { ChangeOutcome::Unknown };
         Some(ChangeEnded { index, outcome })
@@ -61,12 +73,12 @@ impl Reconfiguration {
 }
 
 impl Node {
-    /// Begins a change of the membership, if this node leads and no other change is under way.
-    /// Returns the index of the joint configuration, by which the end of the change is reported in
-    /// [`Actions::changes`](crate::node::Actions::changes), exactly once.
+    /// Begins a membership change, if this node is the leader and no other change is in progress.
+    /// Returns the index of the joint configuration. The end of the change is reported under that
+    /// index in [`Actions::changes`](crate::node::Actions::changes), exactly once.
     ///
     /// # Errors
-    /// Nothing was begun.
+    /// The change was rejected, and nothing was appended.
     pub fn change_membership(&mut self, change: &Change) -> Result<Index, ProposeError> {
         self.begin_requested(|current| current.joint_by(change))
     }
@@ -84,7 +96,7 @@ impl Node {
         Ok(index)
     }
 
-    /// Appends what `joint` makes of the current configuration, if a change may begin now.
+    /// Appends the result of `joint` for the current configuration, if a change may begin now.
     pub(super) fn begin_checked(
         &mut self,
         joint: impl FnOnce(&Configuration) -> Result<Configuration, ChangeError>,
@@ -95,8 +107,12 @@ impl Node {
         self.begin_change(joint)
     }
 
-    /// One change at a time, and none before an entry of the own term is committed: an earlier
-    /// leader's change could be committed without this one knowing of it.
+    /// Checks that a change may begin.
+    ///
+    /// Only the quorums of consecutive configurations are guaranteed to intersect, so the previous
+    /// change must be finished and committed. The leader must also have committed an entry of its
+    /// own term. Until then, a server that holds an uncommitted change from an earlier leader could
+    /// still be elected and commit it (Ongaro, raft-dev, 2015-07-10).
     fn check_may_change(&self) -> Result<(), ChangeError> {
         let Role::Leader(leader) = &self.role else { return Err(ChangeError::Pending) };
         if self.commit < leader.term_start {
@@ -121,8 +137,9 @@ impl Node {
         Ok(self.append_configuration(joint))
     }
 
-    /// Appends a configuration, which is in force from then on. The one that ends a change is
-    /// smaller than the one that began it, and may use the space that is reserved for elections.
+    /// Appends a configuration, which takes effect immediately. Free space is not checked here: the
+    /// entry that ends a change is smaller than the one that began it, and may use the space that
+    /// is reserved for elections.
     pub(in crate::node) fn append_configuration(&mut self, configuration: Configuration) -> Index {
         let payload = Payload::new(configuration.encode());
         self.free_bytes =
@@ -135,7 +152,7 @@ impl Node {
         index
     }
 
-    /// A configuration was appended and is in force (4.1).
+    /// Adopts a configuration as soon as it is appended, committed or not (dissertation 4.1).
     pub(in crate::node) fn take_configuration(
         &mut self,
         index: Index,
@@ -145,8 +162,8 @@ impl Node {
         self.membership.append(index, configuration);
     }
 
-    /// Says which members are in force when they are others than before: a snapshot, or the repair
-    /// of a corrupt entry, brought them.
+    /// Emits an event if the configuration differs from `before`. Installing a snapshot or
+    /// repairing a corrupt entry can change the configuration without an append.
     pub(in crate::node) fn report_members_if_changed(&mut self, before: &Configuration) {
         let configuration = self.membership.current();
         if configuration != before {
@@ -155,8 +172,8 @@ impl Node {
         }
     }
 
-    /// Whether the newest configuration in the log has removed this server, which the one before it
-    /// lists. That configuration may not be committed yet.
+    /// Whether the newest configuration in the log removes this server, that is, only its
+    /// predecessor lists the server. The removal may not be committed yet.
     #[must_use]
     pub fn is_leaving(&self) -> bool {
         let me = self.config.me;
@@ -165,10 +182,11 @@ impl Node {
             && !self.membership.current().contains(me)
     }
 
-    /// Says so when what was committed from `first` on lists this server no more.
+    /// Emits an event if the newest configuration omits this server and is among the newly
+    /// committed entries, which start at `first`.
     pub(in crate::node) fn report_removal(&mut self, first: Index) {
         let (index, configuration) = (self.membership.index(), self.membership.current());
-        // One that is damaged on the disk may say otherwise.
+        // A corrupt entry may contain a newer configuration that lists this server.
         let is_known = self.knows_configuration();
         let is_news = is_known && first <= index && index <= self.commit;
         if is_news && !configuration.is_joint() && !configuration.contains(self.config.me) {
@@ -176,8 +194,9 @@ impl Node {
         }
     }
 
-    /// Gives every member that the configuration in force has admitted a record of its progress.
-    /// Those that it lists no more keep theirs, until they know.
+    /// Starts to track the progress of every admitted member, and the catch-up of every learner
+    /// that is to be promoted. Removed members keep their progress until they know of their
+    /// removal.
     pub(in crate::node) fn track_members(&mut self) {
         let (me, last) = (self.config.me, self.log.last().index);
         let configuration = self.membership.current();
@@ -200,9 +219,9 @@ impl Node {
         }
     }
 
-    /// A new leader also sends appends to members that its newest configuration no longer lists, as
-    /// long as it does not know that configuration to be committed: they may not know that they are
-    /// removed.
+    /// Makes a new leader also replicate to the members that its newest configuration has removed,
+    /// unless it knows that configuration to be committed. Those members may not know of their
+    /// removal.
     pub(in crate::node) fn track_former_members(&mut self) {
         if self.membership.index() <= self.commit {
             return;
@@ -214,8 +233,9 @@ impl Node {
         }
     }
 
-    /// Goes on with a change whose latest entry is committed, once an entry of the own term is:
-    /// after a joint configuration comes the new one alone; after that, the change is finished.
+    /// Takes the next step of a change, once its latest entry and an entry of this leader's term
+    /// are committed. After a joint configuration, the leader appends the new configuration alone.
+    /// After the new configuration, the change is finished.
     pub(in crate::node) fn continue_change(&mut self) {
         let (me, index) = (self.config.me, self.membership.index());
         let Role::Leader(leader) = &mut self.role else { return };
@@ -251,8 +271,9 @@ impl Node {
         }
     }
 
-    /// Steps down as a leader that its committed configuration does not let vote. Before, it sends
-    /// that commit index to everybody: removed members learn it from no other server.
+    /// Steps down because the committed configuration does not list this leader as a voter
+    /// (dissertation 4.2.2). The leader first sends the commit index to all peers, because the next
+    /// leader may not contact the removed members.
     fn step_down_after_removal(&mut self) {
         let commit = self.commit;
         let Role::Leader(leader) = &self.role else { return };
@@ -260,7 +281,7 @@ impl Node {
             leader.progress.iter().filter(|(_, progress)| !progress.was_sent_commit(commit));
         let uninformed: Vec<Member> = uninformed.map(|(member, _)| *member).collect();
         for member in uninformed {
-            // The log may have been compacted since it was last looked at what they lack.
+            // The entries that this member needs may have been compacted since the last append.
             self.offer_if_compacted(member);
             self.send_append(member, Entries::default());
         }
@@ -268,7 +289,7 @@ impl Node {
         self.step_down(StepDown::NotAVoter);
     }
 
-    /// A tick of a leader.
+    /// Advances the leader's timers for catch-up rounds and for the removal notice.
     pub(in crate::node) fn tick_change(&mut self) {
         let ticks_max = self.config.election_ticks_max;
         let Role::Leader(leader) = &mut self.role else { return };
@@ -281,8 +302,9 @@ impl Node {
             if removal_notice.ticks >= ticks_max
                 && reconfiguration.finished == self.membership.index()
             {
-                // They are down or cut off. If they come back and do not know that they are
-                // removed, they disturb nobody: leader stickiness.
+                // The removed members are down or partitioned. If they return unaware of their
+                // removal, leader stickiness keeps them from disrupting the cluster (dissertation
+                // 4.2.3).
                 reconfiguration.removal_notice = None;
                 let configuration = self.membership.current();
                 leader.progress.retain(|member, _| configuration.contains(*member));
@@ -291,15 +313,16 @@ impl Node {
         self.transfer_if_not_voter();
     }
 
-    /// A leader that is no voter of its configuration transfers leadership, again and again until
-    /// somebody takes it.
+    /// Starts a leadership transfer if this leader is not a voter. It is called on every tick, so a
+    /// failed transfer is retried.
     pub(in crate::node) fn transfer_if_not_voter(&mut self) {
         if !self.membership.current().is_voter(self.config.me) {
             self.give_way(TransferReason::Removal);
         }
     }
 
-    /// A member acknowledged a heartbeat. If it is removed, and knows it, it is sent nothing more.
+    /// Handles a heartbeat acknowledgement: stops replicating to `from` if it was removed and knows
+    /// that the removal is committed.
     pub(in crate::node) fn drop_removed_peer(&mut self, from: Member) {
         let Role::Leader(leader) = &mut self.role else { return };
         let Some(removal_notice) = &leader.reconfiguration.removal_notice else { return };
@@ -316,9 +339,11 @@ impl Node {
         }
     }
 
-    /// A learner acknowledged entries. It is caught up when it held, in less than an election
-    /// timeout, all that the log had when that time began: then waiting for it to vote would stop
-    /// nobody for longer (4.2.1).
+    /// Handles a learner's acknowledgement, and begins its promotion if it has caught up.
+    ///
+    /// A learner has caught up when it completes a round in less than an election timeout. If a
+    /// quorum then depends on the new voter, commits are delayed by about that long at most
+    /// (dissertation 4.2.1).
     pub(in crate::node) fn promote_if_caught_up(&mut self, from: Member) {
         let last = self.log.last().index;
         let in_time_ticks = self.config.election_ticks_min;
@@ -337,8 +362,8 @@ impl Node {
             && self.counts(from)
             && let Ok(joint) = self.membership.current().joint_promoting(from)
         {
-            // If there is no disk space for it now, it is tried again with the next
-            // acknowledgement.
+            // If the disk has no space for the entry, a later acknowledgement retries the
+            // promotion.
             let _ = self.begin_change(joint);
         }
     }

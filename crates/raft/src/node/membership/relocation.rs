@@ -1,23 +1,28 @@
-//! How a server comes back whose address has changed. What answers at another address could be a
-//! copy of its directory, beside the original, and both would vote. So the server takes another
-//! incarnation, durably, and keeps its log: it is another member from then on, and counts once the
-//! log lists it.
+//! How a server rejoins after its address has changed.
 //!
-//! Where there is a leader, the server replaces its former incarnation, as one does whose disk was
-//! lost ([`Change::Replace`](crate::node::Change::Replace)).
+//! A server at a new address could be a copy of a data directory whose original still runs, and the
+//! two must not both vote as one member. The server therefore durably takes a new incarnation and
+//! keeps its log. From then on it is a different member, which counts in quorums only once a
+//! configuration lists it.
 //!
-//! Where all voters have taken another incarnation, no voter is left that the log lists. Then the
-//! new ones elect a leader, and all of them must vote for it. So no two are elected in one term,
-//! and the leader has the newest log of all. It begins its term with an entry that lists the new
-//! members. Nothing is committed before all of them hold it: otherwise an older copy of one
-//! directory could be in another such list, and each list would have a majority of its own. Then
-//! the leader confirms the list by appending it a second time. A server that holds the confirmation
-//! needs only a majority.
+//! If the cluster has a leader, the server replaces its former incarnation in the same way as a
+//! server that has lost its disk ([`Change::Replace`](crate::node::Change::Replace)).
 //!
-//! The first entry to be committed is the confirmation or a later one. The commit index is not
-//! durable, so after a restart only the confirmation proves that all voters held the list. If the
+//! If all voters have new incarnations, none of the listed voters is left, and joint consensus is
+//! impossible. The new incarnations then take these steps:
+//!
+//! 1. They elect a leader unanimously. Each votes once per term and only for a log that is at least
+//!    as up to date as its own, so a term has one leader, and that leader has the newest log.
+//! 2. The leader begins its term with a configuration that lists the new members. It commits
+//!    nothing until all of them have that entry. Otherwise an older copy of one directory could
+//!    appear in a second such list, and each list could have its own majority.
+//! 3. The leader confirms the list by appending it a second time. A server that has the
+//!    confirmation needs only a majority again.
+//!
+//! The commit index first advances to the confirmation or to a later entry. The commit index is not
+//! durable, so after a restart only the confirmation proves that all voters had the list. If the
 //! list were committed without it, a cluster that has acknowledged writes could still need every
-//! voter for its next election, and the loss of one server would stop it.
+//! voter for its next election, and the loss of one server would make it unavailable.
 
 use crate::node::Node;
 use crate::node::membership::{Change, Configuration, Voter};
@@ -26,8 +31,8 @@ use crate::node::role::Role;
 use crate::node::types::{EntryKind, Incarnation, Index, Member, NodeId, Payload, Term};
 
 impl Incarnation {
-    /// The successor of this incarnation in a directory that was rolled back. It keeps the upper
-    /// half, by which every peer recognizes the rollback, also after restarts.
+    /// The successor of this incarnation in a directory that was rolled back. It keeps the upper 32
+    /// bits, by which every peer recognizes the rollback, even after restarts.
     #[must_use]
     pub fn after_rollback(self, random: u64) -> Incarnation {
         Incarnation(self.0 ^ (random & u64::from(u32::MAX)).max(1))
@@ -42,8 +47,9 @@ impl Incarnation {
 }
 
 impl Node {
-    /// Goes on as another incarnation of this server, as a follower without a leader. Before this
-    /// is called it must be durable that the former one never speaks again.
+    /// Continues as a new incarnation of this server, in the role of a follower without a leader.
+    /// The caller must first record durably that the former incarnation is retired, so that it
+    /// sends no more messages, even after a crash.
     pub fn reincarnate(&mut self, incarnation: Incarnation) {
         let timer = self.new_timer();
         self.abandon_leader(timer);
@@ -53,16 +59,16 @@ impl Node {
         self.assert_invariants();
     }
 
-    /// Every voter that the log lists has taken another incarnation: `replacements` lists those.
-    /// One of them is elected if all vote for it. Ignored if they are not the same servers, or if
-    /// this one has a leader.
+    /// Reports that every listed voter has taken a new incarnation, as listed in `replacements`.
+    /// One of them can then be elected unanimously. The call is ignored if `replacements` lists
+    /// different servers, or if this server has a leader.
     pub fn set_replacements(&mut self, replacements: Configuration) {
         self.set_replacements_after_rollback(replacements, Term(0), Vec::new());
     }
 
-    /// The same, if the voters may have lost the end of their history. The election takes place
-    /// after `term`, and the leader appends `commands` before the list of the new voters, so that
-    /// no later entry can be committed without them.
+    /// Like [`set_replacements`](Self::set_replacements), for voters that may have lost the end of
+    /// their history. The election uses a term after `term`. The leader appends `commands` before
+    /// the list of new voters, so that no later entry can be committed without them.
     pub fn set_replacements_after_rollback(
         &mut self,
         replacements: Configuration,
@@ -84,8 +90,8 @@ impl Node {
         (self.replacements, self.first_commands) = (Some(replacements), commands);
     }
 
-    /// Has a leader replace the listed incarnation of a server with `member`, at the same address.
-    /// Returns whether the change has begun. Its end is not reported.
+    /// On a leader, begins to replace the listed incarnation of a server with `member`, at the same
+    /// address. Returns whether the change has begun. Its end is not reported.
     pub fn replace_incarnation(&mut self, member: Member) -> bool {
         let joint = |current: &Configuration| {
             let address = current.address_of(member.id).unwrap_or_default().to_owned();
@@ -94,8 +100,8 @@ impl Node {
         self.begin_checked(joint).is_ok()
     }
 
-    /// A leader that the new incarnations have elected writes their list into the log. They are
-    /// sent all entries of its term at once.
+    /// Appends the list of new incarnations, if they have elected this leader. Replication to them
+    /// starts at the first entry of this term.
     pub(in crate::node) fn append_replacements(&mut self) {
         let (me, Some(replacements)) = (self.config.me, self.replacements.take()) else { return };
         if let Role::Leader(leader) = &mut self.role {
@@ -111,7 +117,8 @@ impl Node {
         for command in std::mem::take(&mut self.first_commands) {
             self.append_own(EntryKind::Command, command);
         }
-        // The list has no more members than the one that it replaces, so the reservations fit.
+        // The list has no more members than the one that it replaces, so the reservations stay
+        // within the limit.
         let with_reservations = replacements.clone().following(self.membership.current());
         self.append_configuration(with_reservations.unwrap_or(replacements));
     }
@@ -142,7 +149,8 @@ impl Node {
     fn all_voters_hold_replacements(&self) -> bool {
         let index = self.membership.index();
         let Role::Leader(leader) = &self.role else { return false };
-        // An entry of an older term can still be overwritten, though all hold it (3.6.2).
+        // An entry of an earlier term can still be overwritten even if all voters have it, so they
+        // must also have an entry of this term (dissertation 3.6.2).
         let needed = index.max(leader.term_start);
         let holds = |voter: &Voter| match leader.progress.get(&voter.member) {
             Some(progress) => progress.matched() >= needed,
@@ -159,12 +167,12 @@ impl Node {
         !before.voters().is_empty() && current.voting().all(is_new)
     }
 
-    /// Who votes on this server's campaign.
+    /// The configuration whose voters decide this server's campaign.
     pub(in crate::node) fn electorate(&self) -> &Configuration {
         self.replacements.as_ref().unwrap_or(self.membership.current())
     }
 
-    /// Whether those that voted yes on this server's campaign are enough to elect it.
+    /// Whether the granted votes elect this server. New incarnations must be unanimous.
     pub(in crate::node) fn is_won(&self, has_voted_yes: impl Fn(&Voter) -> bool) -> bool {
         match &self.replacements {
             Some(replacements) => replacements.voters().iter().all(has_voted_yes),
@@ -172,9 +180,10 @@ impl Node {
         }
     }
 
-    /// Whether these voters are enough to commit entries: a quorum, or all of them while some may
-    /// not hold the list by which all voters before them were replaced. If one of them cannot be
-    /// reached then, there is no leader, and the voters can be replaced again.
+    /// Whether the voters that satisfy `is_there` can commit entries. A quorum is normally enough,
+    /// but all voters are needed while a replacement of all voters is unconfirmed. If one of them
+    /// is unreachable during that time, the cluster has no leader, and the voters can be replaced
+    /// again.
     pub fn can_decide(&self, is_there: impl Fn(&Voter) -> bool) -> bool {
         let current = self.membership.current();
         match self.has_unconfirmed_replacements() {
@@ -184,7 +193,7 @@ impl Node {
     }
 }
 
-/// The servers that vote, whatever their incarnations.
+/// The IDs of the voters, without their incarnations.
 fn voting_ids(configuration: &Configuration) -> Vec<NodeId> {
     let mut ids: Vec<NodeId> = configuration.voting().map(|voter| voter.member.id).collect();
     ids.sort();

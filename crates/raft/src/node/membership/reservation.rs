@@ -48,8 +48,8 @@ pub enum ReservationChange {
     Cancel(u64),
     /// Replaces the open reservation that has the same ID.
     Update(Reservation),
-    /// Gives a member another address. It remains the same member, so the caller must ensure that
-    /// no copy of its directory runs at one of the two addresses while it runs at the other.
+    /// Changes the address of a member. The member keeps its incarnation, so the caller must ensure
+    /// that copies of its directory never run at both addresses at the same time.
     SetAddress(Member, String),
     /// Replaces the URLs of some addresses, after an optional other change and in the same entry.
     /// Versions of this crate without this variant cannot read the resulting configuration.
@@ -178,8 +178,7 @@ impl Configuration {
         self.clone().with_reservations(Reservations { open, claimed: Vec::new(), voters_required })
     }
 
-    /// This configuration, whose members have the IDs that they had in another cluster, and with
-    /// the places that were open there.
+    /// This configuration with the member IDs and the open reservations of another cluster.
     ///
     /// # Errors
     /// An ID is 0 or is used twice, or a server is not a member.
@@ -264,7 +263,7 @@ impl Node {
     /// members must be upgraded first.
     ///
     /// # Errors
-    /// Nothing was begun.
+    /// The change was rejected, and nothing was appended.
     pub fn change_reservations(
         &mut self,
         change: &ReservationChange,

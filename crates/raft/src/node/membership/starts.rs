@@ -1,21 +1,22 @@
-//! Which start of a member counts in quorums.
+//! Decides which start of a member counts in quorums.
 //!
-//! A copy of a data directory has the incarnation of its original, and the two must never both
-//! count. Normally the address decides: the owner of a node dials each member, and passes on only
-//! the messages of the start that it reaches there. If a link works in one direction only, the
-//! owner also passes on the messages of a start that it cannot dial. Such a start receives the log,
-//! but it counts only in these two cases:
+//! A copy of a data directory has the same incarnation as its original. If both counted, one member
+//! could vote twice in a term, and quorums would no longer intersect. Normally the address
+//! identifies the start that counts: the owner of a node dials each member, and delivers only the
+//! messages of the start that it reaches there. If a link works in only one direction, the owner
+//! also delivers the messages of a start that it cannot dial. Such a start receives the log, but it
+//! counts only in these two cases:
 //!
-//! - **The configuration records it.** The leader records a start with a change of the
-//!   configuration, which the other voters commit. Like a new member, that start then need not
-//!   remember anything that an earlier one has promised. If the leader could not dial it either,
-//!   the record is *exclusive*: the start may be a copy, so the original may lack the entries that
-//!   it acknowledges. No other start of that member counts until the leader records that one.
-//! - **All voters agree,** and those that may be copies are no quorum by themselves. Any other
-//!   quorum then includes a voter that was not copied. This lets a cluster elect a leader if no
-//!   majority of its members can dial each other. A candidate that cannot dial a quorum asks those
-//!   voters whom they have dialed. Of any two that are connected, one has dialed the other, so at
-//!   most one of them remains that may be a copy.
+//! - **The configuration records it.** The leader records a start with a configuration change,
+//!   which the other voters commit. Like a new member, that start then does not need to remember
+//!   the promises of an earlier start. If the leader could not dial it either, the record is
+//!   *exclusive*: the start may be a copy, so the original may lack the entries that it
+//!   acknowledges. No other start of that member counts until the leader records it.
+//! - **All voters agree,** and the voters that may be copies do not form a quorum by themselves.
+//!   Any other quorum then includes a voter that was not copied. This lets a cluster elect a leader
+//!   even if no majority of its members can dial each other. A candidate that cannot dial a quorum
+//!   asks the possible copies which members they have dialed. Of any two connected voters, one has
+//!   dialed the other, so at most one of the two remains a possible copy.
 
 use std::sync::Arc;
 
@@ -32,13 +33,13 @@ use crate::node::types::Member;
 /// With more starts than this, a node forgets those of servers that are not members.
 const KNOWN_STARTS_MAX: usize = 4 * Configuration::MEMBERS_MAX as usize;
 
-/// For how many election timeouts a server expects a new start to be recorded.
+/// The number of election timeouts within which a server expects a new start to be recorded.
 const RECORD_TIMEOUTS: u32 = 3;
 
-/// The start of a member from which messages come.
+/// The start of a member that is sending messages to this server.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct Start {
-    /// The random number of that start.
+    /// The random number that identifies the start.
     pub nonce: u64,
     /// Whether this server has reached it at the member's address.
     pub is_dialed: bool,
@@ -47,9 +48,9 @@ pub struct Start {
 /// A start that counts even where it cannot be dialed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct RecordedStart {
-    /// Whose start it is.
+    /// The member that was started.
     pub member: Member,
-    /// The random number of that start.
+    /// The random number that identifies the start.
     pub nonce: u64,
     /// No other start of this member counts, even if it is dialed.
     pub is_exclusive: bool,
@@ -86,7 +87,7 @@ impl Configuration {
 }
 
 impl Node {
-    /// From now on, all messages of `member` come from this start.
+    /// Reports that all further messages of `member` come from this start.
     pub fn on_start(&mut self, member: Member, start: Start) {
         if self.starts.len() >= KNOWN_STARTS_MAX {
             let current = self.membership.current();
@@ -196,8 +197,8 @@ impl Node {
         }
     }
 
-    /// Whether this server should let others campaign first, because a link to it or from it is
-    /// closed. As the leader, it would make exclusive records for members that do not need them.
+    /// Whether this server should let others campaign first, because some of its links work in only
+    /// one direction. As the leader, it would create unnecessary exclusive records.
     pub(in crate::node) fn is_hard_to_reach(&self) -> bool {
         let current = self.membership.current();
         let is_dialed = |voter: &Voter| self.start_of(voter.member).is_none_or(|it| it.is_dialed);
@@ -205,8 +206,9 @@ impl Node {
             || !current.voters().is_empty() && !current.quorum().has(is_dialed)
     }
 
-    /// Has the leader record the starts that do not count on this server. Call it periodically, but
-    /// only once all members can read such records. Returns whether there is something to send.
+    /// Requests that the leader record the starts that do not count on this server. Call it
+    /// periodically, but only once all members can read such records. Returns whether there is
+    /// something to send.
     pub fn record_starts(&mut self) -> bool {
         let Role::Follower(follower) = &self.role else { return self.append_starts(None) };
         let Some(leader) = follower.leader else { return false };
@@ -228,7 +230,8 @@ impl Node {
         wanted != current.starts() && self.begin_checked(joint).is_ok()
     }
 
-    /// The leader records only the start that it hears itself, so no follower can introduce a copy.
+    /// The record that `member` should have. The leader records only the start from which it
+    /// receives messages itself, so a follower's request cannot introduce a copy.
     fn wanted_record(&self, member: Member, is_requested: bool) -> Option<RecordedStart> {
         let (recorded, is_me) = (self.membership.current().start_of(member), member == self.me());
         let Role::Leader(leader) = &self.role else { return recorded };

@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use crate::node::Node;
 use crate::node::membership::{Configuration, ConfigurationError, ReservationChange};
 
-/// The size of all URLs of a configuration, with their addresses.
+/// The maximum total size of the URLs of a configuration, including their addresses.
 const BYTES_MAX: usize = 8 << 10;
 
 /// The URLs of the member or the reservation at an address.
@@ -87,8 +87,8 @@ impl Configuration {
 }
 
 impl Node {
-    /// Records URLs without a request whose end is reported, and returns whether this node has
-    /// begun to do so. All members must support [`ReservationChange::SetUrls`].
+    /// Begins a change that records URLs, and returns whether it has begun. The end of the change
+    /// is not reported. All members must support [`ReservationChange::SetUrls`].
     pub fn record_urls(&mut self, urls: Vec<AddressUrls>) -> bool {
         let change = ReservationChange::SetUrls(urls, None);
         let has_begun = self.begin_checked(|current| current.joint_reserving(&change)).is_ok();

@@ -1,5 +1,5 @@
-//! What stretches of the log count for, in bytes, remembered coarsely: enough to say where a tail
-//! of so many bytes begins, at the cost of a few numbers.
+//! An approximate mapping from log indexes to cumulative sizes in bytes. It records only a few
+//! indexes, which is enough to find where a log tail of a given size begins.
 
 use std::collections::VecDeque;
 
@@ -8,11 +8,11 @@ use crate::node::types::Index;
 /// Invariant: marks ascend in index and in bytes.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(in crate::node) struct ByteOffsets {
-    /// Everything that was ever added.
+    /// The total size of all entries that were ever added.
     total_bytes: u64,
-    /// At least so much lies between two marks.
+    /// The minimum distance between two marks.
     step_bytes: u64,
-    /// Some indexes, each with the total once it was added.
+    /// Sampled indexes, each with the total size up to and including that entry.
     marks: VecDeque<(Index, u64)>,
 }
 
@@ -25,7 +25,7 @@ impl ByteOffsets {
         self.total_bytes
     }
 
-    /// The log goes on to `index`, with so many bytes.
+    /// Adds the entry at `index`, whose size is `bytes`.
     pub(in crate::node) fn add(&mut self, index: Index, bytes: u64) {
         self.total_bytes = self.total_bytes.saturating_add(bytes);
         let due = |last: &(Index, u64)| self.total_bytes - last.1 >= self.step_bytes;
@@ -34,8 +34,8 @@ impl ByteOffsets {
         }
     }
 
-    /// The log goes on by so many bytes, none of which would be marked; false, and nothing is
-    /// added, if some would.
+    /// Adds a batch of entries in one step if none of them would get a mark. Otherwise adds nothing
+    /// and returns false.
     pub(in crate::node) fn add_unmarked(&mut self, bytes: u64) -> bool {
         let total_bytes = self.total_bytes.saturating_add(bytes);
         let is_unmarked =
@@ -46,22 +46,21 @@ impl ByteOffsets {
         is_unmarked
     }
 
-    /// The highest marked index that has at least `bytes` behind it, up to where the total was
-    /// `until_bytes`.
+    /// The highest marked index that lies at least `bytes` before the offset `until_bytes`.
     pub(in crate::node) fn index_before(&self, until_bytes: u64, bytes: u64) -> Option<Index> {
         let limit = until_bytes.checked_sub(bytes)?;
         let below = self.marks.partition_point(|(_, total)| *total <= limit);
         self.marks.get(below.checked_sub(1)?).map(|(index, _)| *index)
     }
 
-    /// What lies below `index` is not asked about any more.
+    /// Drops the marks below `index`.
     pub(in crate::node) fn forget(&mut self, index: Index) {
         while self.marks.front().is_some_and(|(mark, _)| *mark < index) {
             self.marks.pop_front();
         }
     }
 
-    /// The log begins anew, elsewhere.
+    /// Drops all marks, after a snapshot was installed. The total is kept.
     pub(in crate::node) fn clear(&mut self) {
         self.marks.clear();
     }
@@ -71,7 +70,7 @@ impl ByteOffsets {
 mod tests {
     use super::*;
 
-    /// Against the definition, for every step, tail and end.
+    /// Compares the result with an exact computation, for every step, tail size and end offset.
     #[test]
     fn a_tail_has_at_least_its_bytes_and_little_more() {
         for step in 0..6 {

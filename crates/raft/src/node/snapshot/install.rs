@@ -1,11 +1,28 @@
-//! How a snapshot of another server replaces state machine and log (dissertation 5.3).
+//! How a snapshot from another server replaces the state machine and the log (dissertation 5.1,
+//! Raft paper section 7).
 //!
-//! Why that is safe, whoever sent the snapshot: it covers a *committed* prefix of the log, and
-//! every later leader holds the entry at its position (leader completeness). So it may replace
-//! whatever this server has not committed. If the own log holds that very entry, everything up to
-//! it is the same (log matching), and the entries behind it stay. If it does not, nothing in it
-//! beyond the commit index can ever be committed, and all of it goes, also what lies *behind* the
-//! position (hashicorp/raft#697).
+//! # Safety
+//!
+//! A snapshot covers a *committed* prefix of the log, so the following holds whichever server sent
+//! it. There are two cases:
+//!
+//! - The local log contains the snapshot's last entry. By the Log Matching Property, the log equals
+//!   the snapshot's history up to that entry. The entries after it may have been acknowledged to a
+//!   leader, so they are kept.
+//! - The local log does not contain that entry. Then the whole log is discarded. Any committed
+//!   entry up to the snapshot's index is in the snapshot. Any entry *after* that index follows an
+//!   entry that conflicts with a committed one, so it can never be committed and must be discarded
+//!   too (hashicorp/raft#697).
+//!
+//! # Steps
+//!
+//! 1. The owner makes the snapshot file durable and calls `on_snapshot_received`.
+//! 2. The node issues an append that resets the log, if necessary, and waits until it is durable.
+//! 3. When the state machine is idle, the owner replaces it.
+//! 4. `on_snapshot_installed` updates the node and acknowledges the snapshot to the leader.
+//!
+//! The snapshot is durable before the log is reset, so a crash never loses both. The leader
+//! receives no acknowledgement until both are durable.
 
 use crate::node::actions::SnapshotOffer;
 use crate::node::events::Event;
@@ -15,17 +32,17 @@ use crate::node::role::Role;
 use crate::node::types::{Index, Member, Position, SnapshotId, Ticket};
 use crate::node::{FetchPurpose, Node};
 
-/// What becomes of a received snapshot.
+/// The node's decision about a received snapshot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum SnapshotDecision {
-    /// It takes the place of state machine and log; see [`Actions::install`](crate::node::Actions).
+    /// The snapshot replaces the state machine and the log; see
+    /// [`Actions::install`](crate::node::Actions).
     Install,
-    /// It is not needed (any more), and may be removed.
+    /// The snapshot is not needed and may be removed.
     Discard,
 }
 
-/// A received snapshot on its way into the log. Its ticket is that of the append that makes the
-/// log begin behind it.
+/// A received snapshot whose installation is in progress.
 #[derive(Clone, Debug)]
 pub(in crate::node) struct Installing {
     snapshot: SnapshotId,
@@ -35,13 +52,13 @@ pub(in crate::node) struct Installing {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 enum InstallStep {
-    /// The append that resets the log is not handed out yet.
+    /// The append that resets the log has not been issued yet.
     Queued,
     /// The append with this ticket resets the log.
     Writing(Ticket),
-    /// It is durable. The owner is to exchange the state machine.
+    /// That append is durable, so the state machine can be replaced.
     Durable,
-    /// The owner was asked to.
+    /// The owner was told to replace the state machine.
     HandedOut,
 }
 
@@ -64,7 +81,8 @@ impl Installing {
         self.snapshot
     }
 
-    /// Everything that decides what comes next. Tickets are names.
+    /// The fields that determine future behavior. A ticket only identifies an append, so its value
+    /// is ignored.
     fn comparable(&self) -> impl std::hash::Hash + Eq + '_ {
         let step = match self.step {
             InstallStep::Queued => 0,
@@ -77,22 +95,22 @@ impl Installing {
 }
 
 impl Node {
-    /// Whether only a snapshot of another server helps this one: its state machine is missing, or
-    /// no member has the entry that it would apply next.
+    /// Whether this server needs a snapshot from another server to make progress: its state machine
+    /// is missing, or it has yet to apply a corrupt entry that no member can supply.
     fn needs_snapshot(&self) -> bool {
         let is_stuck = |wanted: Index| self.applying < wanted;
         self.snapshots.state_machine_is_missing()
             || self.repair.snapshot_wanted().is_some_and(is_stuck)
     }
 
-    /// Where the log begins that it goes on with.
+    /// The lowest index of a snapshot from which this server can resume applying its log.
     fn snapshot_needed_at(&self) -> Index {
         let start = self.log.start().index;
         self.repair.snapshot_wanted().map_or(start, |wanted| wanted.max(start))
     }
 
-    /// Whether a snapshot at `position` would bring this server on. One that contradicts what is
-    /// committed here came from no correct server.
+    /// Whether installing a snapshot at `position` would let this server make progress. A snapshot
+    /// that contradicts a committed entry cannot come from a correct server and is never useful.
     pub(crate) fn is_of_use(&self, position: Position) -> bool {
         if self.forked_leader.is_some() {
             return false;
@@ -108,7 +126,8 @@ impl Node {
         is_free && self.is_of_use(position) && !self.log.holds(position)
     }
 
-    /// The leader has a snapshot for this server.
+    /// Handles the leader's offer of a snapshot. If the log already covers the snapshot, the
+    /// follower acknowledges that prefix instead, and the leader resumes sending entries.
     pub(in crate::node) fn on_snapshot_offer(&mut self, from: Member, snapshot: SnapshotId) {
         self.follow(Some(from));
         if self.snapshots.is_installing() {
@@ -120,19 +139,22 @@ impl Node {
         } else if self.is_of_use(position) {
             self.snapshots.offered = Some(SnapshotOffer { from, snapshot });
         } else if position.index <= self.commit {
-            // The leader holds the same up to there.
+            // The leader's log contains every committed entry (Leader Completeness), so the two
+            // logs match up to the commit index.
             self.accept(from, self.commit, self.commit);
         } else {
-            // So all up to it is the same, and committed, since there is a snapshot of it.
+            // The log contains the snapshot's last entry, so the two logs match up to it (Log
+            // Matching). That entry is committed, because a snapshot covers it.
             self.accept(from, position.index, position.index);
         }
     }
 
-    /// A server that cannot go on without a snapshot asks its leader for one, once a heartbeat.
+    /// Requests a snapshot from the leader once per heartbeat interval, while this server cannot
+    /// make progress without one.
     pub(in crate::node) fn tick_snapshots(&mut self) {
         if !self.needs_snapshot() || self.snapshots.is_installing() {
             if self.repair.snapshot_wanted().is_some() {
-                // What is damaged was applied before: an own one does.
+                // The corrupt entry was already applied, so a local snapshot can cover it.
                 self.snapshots.wanted = true;
             }
             return;
@@ -148,14 +170,15 @@ impl Node {
         self.send(leader, Message::SnapshotRequest { after });
     }
 
-    /// A complete snapshot was received, and is durable under its name. The state machine that it
-    /// holds is ready to replace the present one.
+    /// Decides whether to install a received snapshot. The snapshot must be complete and durable
+    /// under its final name, and its state machine must be ready to replace the current one.
     pub fn on_snapshot_received(
         &mut self,
         snapshot: SnapshotId,
         configuration: Configuration,
     ) -> SnapshotDecision {
-        // A leader holds everything that is committed, also what it does not know to be.
+        // A leader has every committed entry, including those that it does not yet know to be
+        // committed (Leader Completeness), and it must never discard entries of its own log.
         let leads = matches!(self.role, Role::Leader(_));
         if self.snapshots.is_installing() || leads || !self.is_of_use(snapshot.position) {
             return SnapshotDecision::Discard;
@@ -169,8 +192,9 @@ impl Node {
         SnapshotDecision::Install
     }
 
-    /// The position that the log is to be reset to, once nothing of the old log is still to be
-    /// written. `None` inside: the log goes on behind the snapshot, and stays.
+    /// The log write that an installation still has to issue, if any. `Some(Some(position))` resets
+    /// the log to `position`. `Some(None)` keeps the log, because it contains the snapshot's last
+    /// entry.
     pub(in crate::node) fn install_to_write(&self) -> Option<Option<Position>> {
         let installing = self.snapshots.installing.as_ref()?;
         let position = installing.snapshot.position;
@@ -178,14 +202,14 @@ impl Node {
         (installing.step == InstallStep::Queued).then_some(reset)
     }
 
-    /// The append that carries the reset was handed out.
+    /// Records that the append that resets the log was issued.
     pub(in crate::node) fn on_install_handed_out(&mut self, ticket: Ticket) {
         if let Some(installing) = &mut self.snapshots.installing {
             installing.step = InstallStep::Writing(ticket);
         }
     }
 
-    /// An append is durable; it may be the one that an install waits for.
+    /// Advances the installation if it was waiting for the append with this ticket.
     pub(in crate::node) fn on_install_durable(&mut self, ticket: Ticket) {
         if let Some(installing) = &mut self.snapshots.installing
             && installing.step == InstallStep::Writing(ticket)
@@ -194,8 +218,8 @@ impl Node {
         }
     }
 
-    /// The snapshot whose state machine the owner is to put in the place of the present one. Not
-    /// before the present one has applied what it was given.
+    /// The snapshot whose state machine the owner must now swap in. This waits until the log write
+    /// is durable and the current state machine has applied every entry that it was given.
     pub(in crate::node) fn take_install(&mut self) -> Option<SnapshotId> {
         let idle = self.applying == self.applied;
         let installing = self.snapshots.installing.as_mut()?;
@@ -206,12 +230,13 @@ impl Node {
         Some(installing.snapshot)
     }
 
-    /// The owner has exchanged the state machine for the one of the snapshot that
-    /// [`Actions::install`](crate::node::Actions) named: snapshot, log, applied and committed move
-    /// in this one step, and the leader is told.
+    /// Reports that the owner has swapped in the state machine of the snapshot that
+    /// [`Actions::install`](crate::node::Actions) named. The newest snapshot, the log, the applied
+    /// index and the commit index change in this one step, and the node acknowledges the snapshot
+    /// to its leader.
     ///
     /// # Panics
-    /// It named none.
+    /// The node has not requested an installation.
     pub fn on_snapshot_installed(&mut self) {
         let installing = self.snapshots.installing.take();
         let handed_out = installing.filter(|installing| installing.step == InstallStep::HandedOut);
@@ -240,7 +265,8 @@ impl Node {
         self.events.push(Event::SnapshotInstalled { index: position.index });
         self.report_members_if_changed(&members_before);
         if members_before.contains(self.config.me) {
-            // One that joins may get a snapshot from before it was listed.
+            // A joining server may receive a snapshot from before it was added. Only a server that
+            // was a member can have been removed.
             self.report_removal(news_from);
         }
         if let Role::Follower(follower) = &mut self.role {

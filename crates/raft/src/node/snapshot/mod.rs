@@ -1,10 +1,10 @@
-//! Snapshots and compaction (dissertation 5).
+//! Snapshots and log compaction (dissertation 5, Raft paper section 7).
 //!
-//! - `write`: when a server writes a snapshot, and what of its log goes then.
-//! - `offer`: a leader offers a snapshot to a follower that the log cannot bring up to date.
-//! - `install`: how a received snapshot replaces state machine and log.
-//! - `state`: what a node knows of its snapshots; `byte_offsets` tells how many bytes of log lie
-//!   behind an index.
+//! - `write`: when a server writes a snapshot, and how much of its log it then compacts.
+//! - `offer`: how a leader offers a snapshot to a follower that needs compacted entries.
+//! - `install`: how a received snapshot replaces the state machine and the log.
+//! - `state`: the snapshot state of a node.
+//! - `byte_offsets`: an approximate mapping from log indexes to byte offsets.
 
 mod byte_offsets;
 mod install;

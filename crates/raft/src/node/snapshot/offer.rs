@@ -1,5 +1,5 @@
-//! The leader's side of snapshots (dissertation 5): a follower that needs entries which the log no
-//! longer has is offered a snapshot instead.
+//! The leader's side of a snapshot transfer (dissertation 5.1). A follower that needs entries that
+//! the leader has compacted is offered a snapshot instead.
 
 use crate::node::Node;
 use crate::node::events::Event;
@@ -7,13 +7,15 @@ use crate::node::message::Message;
 use crate::node::role::Role;
 use crate::node::types::{Index, Member, SnapshotId};
 
-/// A follower that was silent for so many heartbeats keeps nobody's log from being compacted.
+/// A follower that has not responded for this many heartbeats no longer delays log compaction.
 const SILENT_HEARTBEATS_MAX: u32 = 600;
 
 impl Node {
-    /// A follower whose next entry is gone from the log gets a snapshot instead. It is offered the
-    /// same one for as long as the log still continues it, so that it need not chase newer ones
-    /// for ever (databendlabs/openraft#1706).
+    /// Offers a snapshot to `member` if the next entry that it needs was compacted.
+    ///
+    /// The offer stays the same for as long as the log continues from that snapshot. If every new
+    /// snapshot replaced the offer, a slow follower might never complete a transfer
+    /// (databendlabs/openraft#1706).
     pub(in crate::node) fn offer_if_compacted(&mut self, member: Member) {
         let start = self.log.start().index;
         let newest = self.snapshot_to_offer();
@@ -35,14 +37,15 @@ impl Node {
         }
     }
 
-    /// The snapshot that `member` may fetch from this server, since this leader offers it.
+    /// The snapshot that this leader offers to `member`, and that `member` may therefore fetch.
     #[must_use]
     pub fn offer_to(&self, member: Member) -> Option<SnapshotId> {
         let Role::Leader(leader) = &self.role else { return None };
         leader.progress.get(&member)?.offer()
     }
 
-    /// Snapshots that must not be removed: the newest one, and what is being offered.
+    /// The snapshots that must not be removed: the newest one, those that are offered to followers,
+    /// and the one that is being installed.
     #[must_use]
     pub fn needed_snapshots(&self) -> Vec<SnapshotId> {
         let mut needed: Vec<SnapshotId> = self.snapshots.newest.into_iter().collect();
@@ -55,8 +58,9 @@ impl Node {
         needed
     }
 
-    /// A follower lost its state machine and asks for a snapshot at `after` or later. Its log is
-    /// intact, so it gets entries meanwhile.
+    /// Handles a follower's request for a snapshot at index `after` or later. The follower has lost
+    /// its state machine, or cannot repair an entry that it must apply. It can still append, so
+    /// replication to it continues.
     pub(in crate::node) fn on_snapshot_request(&mut self, from: Member, after: Index) {
         let newest = self.snapshot_to_offer().filter(|newest| newest.position.index >= after);
         let Role::Leader(leader) = &mut self.role else { return };
@@ -97,12 +101,13 @@ impl Node {
         SILENT_HEARTBEATS_MAX.saturating_mul(self.config.heartbeat_ticks)
     }
 
-    /// The lowest index that a follower still needs the log from.
+    /// The lowest index from which a responsive follower still needs the log.
     pub(super) fn pinned(&self) -> Option<Index> {
         let Role::Leader(leader) = &self.role else { return None };
         let silent_max = self.silent_ticks_max();
         let fed = leader.progress.values().filter(|other| other.silent_ticks() < silent_max);
-        // A full disk may never hold all entries, but it may hold the state that they lead to.
+        // A follower with a full disk may have room for the snapshot but not for the entries. It
+        // pins the log only while the entries that it lacks are smaller than the snapshot.
         let (snapshots, offsets) = (&self.snapshots, &self.snapshots.byte_offsets);
         let snapshot_bytes = snapshots.offerable().map(|it| it.bytes + snapshots.attached_bytes);
         let break_even =

@@ -1,5 +1,5 @@
-//! What a node knows of its snapshots: the newest one, the one that is being written or installed,
-//! and when the next is due.
+//! The snapshot state of a node: its newest snapshot, the one that is being written or installed,
+//! and when the next one is due.
 
 use super::byte_offsets::ByteOffsets;
 use super::install::Installing;
@@ -8,56 +8,56 @@ use crate::node::config::Config;
 use crate::node::random::Random;
 use crate::node::types::{Index, Position, SnapshotId};
 
-/// Whether the state machine has what its log stands on.
+/// Whether the state machine has the state from which the log continues.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum StateMachineStatus {
-    /// It has the state at the newest snapshot, or began empty.
+    /// The state machine was restored from a snapshot, or started empty.
     Intact,
-    /// The snapshots that it would start from are damaged. The server votes and acknowledges, since
-    /// its log is intact, but it applies nothing, does not campaign, and asks its leader for a
-    /// snapshot.
+    /// The snapshots from which the state machine could be restored are corrupt. The log is intact,
+    /// so the server still votes and acknowledges entries. It applies nothing and does not
+    /// campaign, and it requests a snapshot from its leader.
     Missing,
 }
 
-/// What a node knows of its snapshots.
+/// The snapshot state of a node. Byte counts measure the total size of the applied entries.
 ///
 /// Invariants:
 /// - the log starts at or below `newest`;
-/// - while something is being installed no entries are accepted, nothing is applied, and this
-///   server does not campaign.
+/// - while a snapshot is being installed, the server accepts no entries, applies no entries and
+///   does not campaign.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(in crate::node) struct Snapshots {
-    /// The newest one that is durable here and was read back without errors.
+    /// The newest snapshot that is durable on this server and was read back without errors.
     pub(super) newest: Option<SnapshotId>,
-    /// The newest one, if it has been damaged since.
+    /// Equals `newest` if that snapshot was later found to be corrupt.
     pub(super) damaged: Option<SnapshotId>,
     state_machine: StateMachineStatus,
-    /// The one that is being written, and the bytes that were applied when it was begun.
+    /// The position of the snapshot that is being written, and the applied bytes at its start.
     pub(in crate::node) writing: Option<(Position, u64)>,
-    /// What the applied entries count for.
+    /// The cumulative size of the applied entries.
     pub(super) byte_offsets: ByteOffsets,
-    /// The bytes that were applied when the newest one was begun.
+    /// The applied bytes at the time when the newest snapshot was started.
     pub(super) begun_bytes: u64,
-    /// The next one is due when so much was applied.
+    /// The next snapshot is due when the applied bytes reach this value.
     pub(super) due_at_bytes: u64,
-    /// The next one is postponed by so many bytes beyond `due_at_bytes`. `None` for the retry of a
-    /// failed one, which is never postponed.
+    /// The next snapshot is postponed by this many bytes beyond `due_at_bytes`. `None` for the
+    /// retry of a failed snapshot, which is never postponed.
     pub(super) postponed_bytes: Option<u64>,
     /// The size of the attachments, which a follower must receive together with a snapshot.
     pub(super) attached_bytes: u64,
-    /// A reader other than a follower needs the entries after this one.
+    /// A reader other than a follower needs the entries after this index.
     pub(super) held_after: Option<Index>,
     /// An older snapshot may have attachments, even if the state has none now.
     pub(super) has_had_attachments: bool,
-    /// Draws the distances between them.
+    /// Randomizes the interval between snapshots.
     random: Random,
-    /// One is wanted now, due or not.
+    /// A snapshot is requested now, even if none is due.
     pub(in crate::node) wanted: bool,
-    /// The one that is being taken in.
+    /// The received snapshot that is being installed.
     pub(in crate::node) installing: Option<Installing>,
-    /// Ticks since a snapshot was last asked for.
+    /// Ticks since this server last requested a snapshot from its leader.
     pub(in crate::node) asked_ticks: u32,
-    // What the next drain will give.
+    // The next drain returns and clears these two fields.
     pub(super) compact: Option<Index>,
     pub(in crate::node) offered: Option<SnapshotOffer>,
 }
@@ -103,12 +103,13 @@ impl Snapshots {
         self.newest.map_or(Index(0), |newest| newest.position.index)
     }
 
-    /// What can be offered to others.
+    /// The newest snapshot, unless it is corrupt.
     pub(super) fn offerable(&self) -> Option<SnapshotId> {
         self.newest.filter(|newest| self.damaged != Some(*newest))
     }
 
-    /// Whether a snapshot of the state at `index` would be of use.
+    /// Whether a snapshot at `index` would be newer than the newest one, or would replace a corrupt
+    /// one.
     pub(super) fn is_news(&self, index: Index) -> bool {
         index > self.newest_index() || index == self.newest_index() && self.damaged.is_some()
     }
@@ -126,10 +127,13 @@ impl Snapshots {
         self.installing.is_none() && self.state_machine == StateMachineStatus::Intact
     }
 
-    /// The next one is due when so much was applied since the newest one was begun as the settings
-    /// say, or up to half as much earlier; but one that took long is not followed by another at
-    /// once. All members apply the same: at equal distances all of them would write at the same
-    /// time, and clients would wait for a majority that is busy (dissertation 5.1.2).
+    /// Schedules the next snapshot (dissertation 5.1.2).
+    ///
+    /// The interval is counted from the start of the newest snapshot, and is drawn at random
+    /// between 50% and 100% of the configured one. All members apply the same entries, so with
+    /// equal intervals they would all write at the same time, and clients would wait for a busy
+    /// majority. At least a quarter of the configured interval must still pass from now, so that a
+    /// slow snapshot is not immediately followed by another.
     pub(super) fn next_due(&mut self, config: &Config) {
         let newest = self.newest.map_or(0, |newest| newest.bytes);
         let growth = newest / 100 * u64::from(config.snapshot_growth_percent);
@@ -141,7 +145,8 @@ impl Snapshots {
         self.wanted = false;
     }
 
-    /// A received one is in force: what was counted and begun before concerns another log.
+    /// Records that a received snapshot was installed. The byte offsets and any snapshot that is
+    /// being written describe the replaced state, so they are discarded.
     pub(in crate::node) fn on_installed(&mut self, snapshot: SnapshotId, config: &Config) {
         self.newest = Some(snapshot);
         self.damaged = None;

@@ -1,5 +1,14 @@
-//! When a server writes a snapshot of its own state machine, and which part of the log is compacted
-//! then (dissertation 5).
+//! When a server writes a snapshot of its own state machine, and how much of the log it then
+//! compacts (dissertation 5.1).
+//!
+//! 1. When a snapshot is due, the node gives its owner the position of the last applied entry and
+//!    the configuration at that position.
+//! 2. The owner writes the snapshot, makes it durable, reads it back, and reports it to the node.
+//! 3. The node compacts the log, at most up to that position.
+//!
+//! A snapshot contains only applied entries, which are committed, so no later leader can contradict
+//! it. The log is compacted only in step 3, so after a crash at any point every entry is still in
+//! the log or is covered by a durable snapshot.
 
 use crate::node::Node;
 use crate::node::actions::{SnapshotOffer, SnapshotPoint};
@@ -8,7 +17,7 @@ use crate::node::role::Role;
 use crate::node::types::{Index, Position, SnapshotId};
 
 impl Node {
-    /// These entries were handed to the state machine.
+    /// Counts entries that were passed to the state machine toward the next snapshot.
     pub(in crate::node) fn count_applied(&mut self, entries: &Entries) {
         if self.snapshots.byte_offsets.add_unmarked(entries.bytes()) {
             return;
@@ -18,8 +27,9 @@ impl Node {
         }
     }
 
-    /// The state that is to be written down now, if that is due: the one that has applied exactly
-    /// what was handed out so far.
+    /// Starts a snapshot if one is due, and returns its position and configuration. The state
+    /// machine must have applied every entry that it was given, so that its state corresponds
+    /// exactly to that position.
     pub(in crate::node) fn take_snapshot_point(&mut self) -> Option<SnapshotPoint> {
         let applied = self.applied;
         let snapshots = &mut self.snapshots;
@@ -36,22 +46,22 @@ impl Node {
         Some(SnapshotPoint { position, configuration })
     }
 
-    /// Position and configuration of a state that has applied everything up to `index`, if the log
-    /// still has that entry.
+    /// The position and configuration of a state that has applied all entries up to `index`. `None`
+    /// if the log no longer has the term of that entry.
     #[must_use]
     pub fn point_at(&self, index: Index) -> Option<SnapshotPoint> {
         let position = Position { index, term: self.log.term(index)? };
         Some(SnapshotPoint { position, configuration: self.membership.at(index).clone() })
     }
 
-    /// The next snapshot is written at once, without waiting for the log to grow: its server wants
-    /// one, or runs out of disk space.
+    /// Requests a snapshot now, without waiting for the log to grow, for example because the server
+    /// is running out of disk space.
     pub fn want_snapshot(&mut self) {
         self.snapshots.wanted = true;
     }
 
-    /// Like [`want_snapshot`](Self::want_snapshot). If nothing was applied since the newest one,
-    /// that is replaced as if it were damaged.
+    /// Like [`want_snapshot`](Self::want_snapshot). If nothing was applied since the newest
+    /// snapshot, that snapshot is rewritten as if it were corrupt.
     pub(crate) fn want_snapshot_even_if_unchanged(&mut self) {
         match self.snapshots.newest.filter(|newest| newest.position.index == self.applied) {
             Some(newest) => self.on_snapshot_damaged(newest),
@@ -67,15 +77,15 @@ impl Node {
     }
 
     /// Lets the log grow by `bytes` more before the next snapshot. The largest value since the last
-    /// one counts: if a shrinking value made a snapshot due, all servers would write at once.
+    /// snapshot is used: if a shrinking value made a snapshot due, all servers would write at once.
     pub(crate) fn postpone_snapshot(&mut self, bytes: u64) {
         // A short interval is configured to bound the log, and must keep doing so.
         let bytes = bytes.min(self.config.snapshot_every_bytes.saturating_mul(4));
         self.snapshots.postponed_bytes = self.snapshots.postponed_bytes.map(|it| it.max(bytes));
     }
 
-    /// The snapshot that was asked for is durable under its name, and was read back from the disk.
-    /// The log behind it may go now, and not before.
+    /// Reports that the requested snapshot is durable under its final name and was read back from
+    /// the disk. Only now may the entries that it covers be compacted.
     pub fn on_snapshot_written(&mut self, snapshot: SnapshotId) {
         self.record_written_snapshot(snapshot, true);
     }
@@ -85,7 +95,7 @@ impl Node {
     pub(crate) fn record_written_snapshot(&mut self, snapshot: SnapshotId, compacts: bool) {
         let begun = self.snapshots.writing.take_if(|(position, _)| *position == snapshot.position);
         let Some((_, bytes)) = begun else { return };
-        // A snapshot that an install overtook is older than the state here.
+        // If a newer snapshot was installed in the meantime, this one is obsolete.
         if self.snapshots.is_news(snapshot.position.index) {
             self.snapshots.newest = Some(snapshot);
             self.snapshots.damaged = None;
@@ -101,8 +111,8 @@ impl Node {
         }
     }
 
-    /// What the next snapshot may take, in bytes: every byte of the state came either with the
-    /// newest snapshot or with the log since then.
+    /// An upper estimate of the size of the next snapshot, in bytes. All data in the state comes
+    /// from the newest snapshot or from the entries that were applied since.
     #[must_use]
     pub fn next_snapshot_bytes(&self) -> u64 {
         let snapshots = &self.snapshots;
@@ -110,8 +120,8 @@ impl Node {
         newest.saturating_add(snapshots.byte_offsets.total_bytes() - snapshots.begun_bytes)
     }
 
-    /// The snapshot that was asked for could not be written. It is tried again when the log has
-    /// grown by some more.
+    /// Reports that the requested snapshot could not be written. It is retried when the log has
+    /// grown by a quarter of the configured interval.
     pub fn on_snapshot_failed(&mut self) {
         self.snapshots.writing = None;
         self.snapshots.wanted = false;
@@ -121,8 +131,8 @@ impl Node {
             self.snapshots.byte_offsets.total_bytes().saturating_add(more);
     }
 
-    /// The newest snapshot on the own disk turned out to be damaged. Another one is written, out
-    /// of the state in memory.
+    /// Reports that a local snapshot file is corrupt, which withdraws all offers of it. If it is
+    /// the newest snapshot, a new one is written from the state machine.
     pub fn on_snapshot_damaged(&mut self, snapshot: SnapshotId) {
         if self.snapshots.newest == Some(snapshot) {
             self.snapshots.damaged = Some(snapshot);
@@ -133,12 +143,13 @@ impl Node {
         }
     }
 
-    /// Compacts the log up to the newest snapshot. A tail is kept for followers that lag a little,
-    /// so that they do not need a whole snapshot; so is what followers lack that are being sent
-    /// entries. Where the tail begins follows from the bytes that were applied when the snapshot
-    /// was begun.
+    /// Compacts the log up to the newest snapshot, except for two ranges that spare followers a
+    /// snapshot transfer:
     ///
-    /// On a nearly full disk neither is kept: followers that lag are sent the snapshot.
+    /// - a tail of fixed size, which ends at `bytes_at_snapshot`, for followers that lag slightly;
+    /// - the entries that responsive followers and other readers still need.
+    ///
+    /// On a nearly full disk neither range is kept, and lagging followers receive the snapshot.
     pub(super) fn compact(&mut self, bytes_at_snapshot: u64) {
         let snapshot = self.newest_snapshot();
         if self.is_nearly_full() {
@@ -179,7 +190,7 @@ impl Node {
         self.discard_log(index.min(self.kept_after().unwrap_or(index)));
     }
 
-    /// The same, even if a follower needs it.
+    /// Like `release_log`, but also compacts entries that a follower needs.
     pub(crate) fn discard_log(&mut self, index: Index) {
         let intact = self.snapshots.offerable().filter(|_| self.snapshots.may_apply());
         let Some(snapshot) = intact else { return };
@@ -203,9 +214,9 @@ impl Node {
         }
     }
 
-    /// Corrupt entries that a snapshot covers need no repair: they are compacted, with all entries
-    /// before them. Not while the file of that snapshot is damaged itself: then the next one is
-    /// made from them.
+    /// Compacts the log through the last corrupt entry that the newest snapshot covers, so that
+    /// those entries need no repair. If that snapshot is itself corrupt, it cannot stand in for the
+    /// entries, and they are kept.
     pub(in crate::node) fn compact_corrupt_entries(&mut self) {
         let Some(whole) = self.snapshots.offerable() else { return };
         if let Some(index) = self.repair.last_up_to(whole.position.index) {

@@ -1,4 +1,4 @@
-//! Which lists make a configuration, and that its bytes say the same.
+//! Tests of the validation and the encoding of configurations.
 
 use super::*;
 use crate::node::types::Incarnation;
@@ -133,7 +133,7 @@ fn while_a_life_replaces_another_the_later_one_is_found_and_each_by_itself() {
         member: member("s2", incarnation),
         address: address.to_string(),
     };
-    // Which of the two numbers is larger means nothing: they are drawn.
+    // Incarnations are random, so their numeric order must not matter.
     for (old, new) in [(2, 9), (9, 2)] {
         let configuration = Configuration::from_parts(ConfigurationParts {
             voters: vec![at(new, "new:1")],

@@ -1,4 +1,4 @@
-//! Reservations through the changes of a configuration.
+//! Tests of how configuration changes affect reservations.
 
 use super::*;
 use crate::node::membership::{ConfigurationParts, Voter};
