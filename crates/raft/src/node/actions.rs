@@ -1,4 +1,4 @@
-//! What a node asks of the world around it. One drain gives all of it; nothing else leaves.
+//! The outputs of a node. All of them are returned by `Node::drain`.
 
 use super::events::Event;
 use super::membership::Configuration;
@@ -9,49 +9,52 @@ use super::types::{
 };
 use std::ops::RangeInclusive;
 
-/// Everything that a node wants done, in any order that its owner likes, except that appends are
-/// carried out in the order of their tickets.
+/// The work that a node requests from its caller.
+///
+/// Appends must be written in the order of their tickets. The other actions may be performed in any
+/// order, except where a field states otherwise.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Actions {
-    /// To be written and synced; answered with [`Node::on_durable`](super::Node::on_durable).
+    /// Data to write and sync. Report completion with
+    /// [`Node::on_durable`](super::Node::on_durable).
     pub append: Option<Append>,
-    /// To be sent. May be lost, repeated or reordered by the network.
+    /// Messages to send. The network may lose, duplicate or reorder them.
     pub send: Vec<Envelope>,
-    /// Committed entries for the state machine, in order and without gaps; answered with
+    /// Committed entries to apply, in order and without gaps. Report completion with
     /// [`Node::on_applied`](super::Node::on_applied).
     pub apply: Entries,
-    /// Entries to read back, before `compact` takes them away; answered with
+    /// Entries to read from the log before `compact` removes them. Deliver them with
     /// [`Node::on_fetched`](super::Node::on_fetched).
     pub fetch: Vec<Fetch>,
-    /// Take an image of the state machine now, before applying anything of `apply`, and store it
-    /// once [`Node::durable`](super::Node::durable) has reached its position. Then call
-    /// [`Node::on_snapshot_written`](super::Node::on_snapshot_written) or
+    /// A snapshot to take. Capture the state machine now, before applying any entry of `apply`, and
+    /// store the snapshot once [`Node::durable`](super::Node::durable) has reached its position.
+    /// Then call [`Node::on_snapshot_written`](super::Node::on_snapshot_written) or
     /// [`Node::on_snapshot_failed`](super::Node::on_snapshot_failed).
     pub snapshot: Option<SnapshotPoint>,
-    /// The log up to this index is not needed any more. It need not go at once.
+    /// The log up to this index is no longer needed. The caller may remove it at any later time.
     pub compact: Option<Index>,
-    /// A leader has a snapshot that this server lacks. It is to be fetched, and answered with
-    /// [`Node::on_snapshot_received`](super::Node::on_snapshot_received). A later offer takes the
-    /// place of an earlier one; the same one may come many times.
+    /// A snapshot to fetch from the leader. Report its arrival with
+    /// [`Node::on_snapshot_received`](super::Node::on_snapshot_received). A later offer replaces an
+    /// earlier one, and the same offer may be repeated.
     pub offered: Option<SnapshotOffer>,
-    /// The state machine is to be exchanged for that of this received snapshot, before anything
-    /// of `apply`; answered with
+    /// A received snapshot that must replace the state machine before any entry of `apply` is
+    /// applied. Report completion with
     /// [`Node::on_snapshot_installed`](super::Node::on_snapshot_installed).
     pub install: Option<SnapshotId>,
-    /// Proposals that ended. Each ends exactly once.
+    /// Completed proposals. Each is reported exactly once.
     pub ended: Vec<ProposalEnded>,
-    /// Reads that ended. Each ends exactly once.
+    /// Completed reads. Each is reported exactly once.
     pub reads: Vec<ReadEnded>,
-    /// Changes of the membership that ended. Each ends exactly once.
+    /// Completed membership changes. Each is reported exactly once.
     pub changes: Vec<ChangeEnded>,
-    /// Transfers of leadership that ended. Each ends exactly once.
+    /// Completed leadership transfers. Each is reported exactly once.
     pub transfers: Vec<TransferEnded>,
-    /// What happened, for people.
+    /// Events for logging and monitoring.
     pub events: Vec<Event>,
 }
 
 impl Actions {
-    /// Whether nothing is asked for.
+    /// Whether there are no actions.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         let Self {
@@ -85,30 +88,32 @@ impl Actions {
     }
 }
 
-/// One write: hard state, truncation and entries, made durable together. Whatever asserts that
-/// it happened (votes, acknowledgements, requests for votes) stays inside the node until
-/// [`Node::on_durable`](super::Node::on_durable) names its ticket, so no owner can send it early.
+/// One write to the log: a hard state, a truncation and entries, which become durable together.
+///
+/// The node holds back the messages that depend on the write (votes, vote requests and
+/// acknowledgements) until [`Node::on_durable`](super::Node::on_durable) is called with its ticket.
+/// The caller therefore cannot send them too early.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Append {
-    /// Names the append. Tickets complete strictly in order.
+    /// Identifies the append. Tickets complete strictly in order.
     pub ticket: Ticket,
-    /// The new term and vote, when they changed.
+    /// The new term and vote, if either has changed.
     pub hard_state: Option<HardState>,
-    /// The log is emptied and continues after this position, which a snapshot covers. Such an
-    /// append has neither truncation nor entries.
+    /// Discards the whole log, which then continues after this position. A snapshot covers the
+    /// position. An append with a reset has no truncation and no entries.
     pub reset: Option<Position>,
-    /// Entries above this index are to go, before any of `entries` is written.
+    /// The entries after this index must be removed before `entries` is written.
     pub truncate_after: Option<Index>,
     /// Contiguous entries that follow the end of the log.
     pub entries: Entries,
-    /// Entries that the log holds and whose payloads are damaged on the disk: to be put back in
-    /// their own places, and nothing else there is to change.
+    /// Intact copies of entries whose payloads are corrupt on the disk. Each must be rewritten in
+    /// place, without changing the rest of the log.
     pub repairs: Vec<Entry>,
 }
 
 impl Append {
-    /// Whether there is nothing to write: such an append only keeps its place in the order and
-    /// costs no sync.
+    /// Whether there is nothing to write. An empty append needs no sync, but must still complete in
+    /// ticket order.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         let Self { ticket: _, hard_state, reset, truncate_after, entries, repairs } = self;
@@ -120,16 +125,16 @@ impl Append {
     }
 }
 
-/// The state that a snapshot is to be taken of.
+/// The point in the log at which a snapshot is taken.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct SnapshotPoint {
     /// The last entry that the state machine has applied.
     pub position: Position,
-    /// The configuration in force there.
+    /// The configuration in effect at that position.
     pub configuration: Configuration,
 }
 
-/// A snapshot that a leader has for this server.
+/// A snapshot that the leader offers to this server.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct SnapshotOffer {
     /// The leader.
@@ -138,98 +143,103 @@ pub struct SnapshotOffer {
     pub snapshot: SnapshotId,
 }
 
-/// Entries wanted back from the log, at least one, as far as `bytes_max` allows.
+/// A request to read a range of entries from the log on disk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct Fetch {
-    /// Names the fetch.
+    /// Identifies the fetch.
     pub id: FetchId,
-    /// The first index wanted.
+    /// The first index to read.
     pub from: Index,
-    /// The last index wanted.
+    /// The last index to read.
     pub to: Index,
-    /// Stop before the entries count for more than this.
+    /// The limit on the total size of the entries. The first entry is returned even if it exceeds
+    /// the limit.
     pub bytes_max: u64,
 }
 
-/// The end of a run of proposals.
+/// The outcome of a range of consecutive proposals.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct ProposalEnded {
-    /// The indexes they were given.
+    /// The log indexes of the proposals.
     pub indexes: RangeInclusive<Index>,
-    /// The term they were proposed in.
+    /// The term in which they were proposed.
     pub term: Term,
-    /// How they ended.
+    /// The outcome of all of them.
     pub outcome: ProposalOutcome,
 }
 
-/// How a proposal that entered the log ended.
+/// The outcome of a proposal that was appended to the log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum ProposalOutcome {
-    /// It is committed, and will be applied at its index.
+    /// The proposal is committed, and will be applied at its index.
     Committed,
-    /// Another leader's entry is committed at its index, or before it where it followed on. It will
-    /// never be applied.
+    /// The proposal will never be applied. Another leader's entry is committed at its index, or in
+    /// place of an entry that preceded it.
     Superseded,
-    /// This node stopped leading first. A later leader may still commit it, or may not.
+    /// This node lost leadership before the outcome was known. A later leader may still commit the
+    /// proposal.
     Unknown,
 }
 
-/// The end of a read.
+/// The outcome of a read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct ReadEnded {
-    /// The read.
+    /// The ID that the caller gave the read.
     pub id: ReadId,
-    /// The read may be answered by a state machine that has applied this index, or
-    /// `Err`: leadership changed before that was certain, ask again.
+    /// The read index: the state machine may serve the read once it has applied this index. After
+    /// an error, the caller may retry.
     pub outcome: Result<Index, LeadershipChanged>,
 }
 
-/// Leadership changed before a read was confirmed. Nothing was read; it is safe to ask again.
+/// Leadership changed before a read was confirmed. It is safe to retry the read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, thiserror::Error)]
 #[error("leadership changed before the read was confirmed")]
 pub struct LeadershipChanged;
 
-/// The end of a change of the membership.
+/// The result of a membership change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct ChangeEnded {
-    /// The index of its joint configuration, which was given when it began.
+    /// The index of the joint configuration, which was returned when the change began.
     pub index: Index,
-    /// How it ended.
+    /// The outcome of the change.
     pub outcome: ChangeOutcome,
 }
 
-/// How a change of the membership ended.
+/// The outcome of a membership change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum ChangeOutcome {
-    /// The new configuration is committed. A learner that is meant to vote may not do so yet.
+    /// The new configuration is committed. A learner that is to become a voter may not have been
+    /// promoted yet.
     Finished,
-    /// This node stopped leading, but the change can no longer be undone: the next leader finishes
-    /// it. So it mostly is with a leader that removes itself.
+    /// This node lost leadership, but the change can no longer be rolled back, and the next leader
+    /// will complete it. This is the usual outcome when a leader removes itself.
     Certain,
-    /// This node stopped leading first. A later leader may finish the change, or undo it.
+    /// This node lost leadership before the outcome was known. A later leader may complete the
+    /// change or roll it back.
     Unknown,
 }
 
-/// The end of a transfer of leadership.
+/// The result of a leadership transfer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct TransferEnded {
-    /// Whom leadership was handed to.
+    /// The target of the transfer.
     pub to: NodeId,
-    /// How it ended.
+    /// The outcome of the transfer.
     pub outcome: TransferOutcome,
-    /// Whether the leader told the target to campaign. Then the target may lead by now, or soon,
-    /// however the transfer ended here.
+    /// Whether the leader sent `TimeoutNow`. If it did, the target may become the leader regardless
+    /// of `outcome`.
     pub timeout_now_sent: bool,
 }
 
-/// How a transfer of leadership ended.
+/// The outcome of a leadership transfer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum TransferOutcome {
-    /// The target was told to campaign, and a later term has begun.
+    /// The leader sent `TimeoutNow`, and then stepped down because it saw a later term or is no
+    /// longer a voter.
     HandedOver,
-    /// Nothing came of it within an election timeout. This node still leads and takes proposals
-    /// again.
+    /// The transfer did not complete within an election timeout. This node is still the leader, and
+    /// accepts proposals again.
     TimedOut,
-    /// This node stopped leading for another reason.
+    /// This node lost leadership for another reason.
     LeadershipLost,
 }

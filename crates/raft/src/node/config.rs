@@ -1,66 +1,66 @@
-//! The node's settings: who it is, its times in ticks, its limits in bytes.
+//! The settings of a node: its identity, its timeouts in ticks, and its limits in bytes.
 
 use super::types::{Boot, Member};
 
-/// Settings of one node. Checked once, when the node is restored.
+/// The settings of one node. They are validated once, when the node is restored.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Config {
     /// This server.
     pub me: Member,
-    /// This start of it.
+    /// The boot number of this server.
     pub boot: Boot,
-    /// The random number of this start, which its peers know from their handshakes.
+    /// The random number that identifies this start. Peers learn it in the connection handshake.
     pub nonce: u64,
     /// Ticks between a leader's heartbeats.
     pub heartbeat_ticks: u32,
-    /// The shortest election timeout, in ticks. For this long after hearing from a leader a
-    /// server helps nobody to depose it, and for this long a leader may be without its quorum.
+    /// The minimum election timeout, in ticks. It is also the duration of leader stickiness
+    /// (4.2.3), and the time after which a leader without a quorum steps down (6.2).
     pub election_ticks_min: u32,
-    /// The longest election timeout, in ticks.
+    /// The maximum election timeout, in ticks.
     pub election_ticks_max: u32,
-    /// For how many election timeouts a voter with a higher priority must be healthy before it gets
-    /// the leadership, unless it has recently lost it.
+    /// The number of election timeouts for which a voter with a higher priority must be healthy
+    /// before leadership is transferred to it. A voter that recently lost leadership waits longer.
     pub priority_wait_timeouts: u32,
-    /// One command, in bytes. A replica lowers it to what its log takes as a record.
+    /// The maximum size of a command, in bytes. A replica lowers it to the maximum record size of
+    /// its log.
     pub command_bytes_max: u64,
-    /// Entries in one message, in bytes.
+    /// The maximum size of the entries in one message, in bytes. A larger entry is sent by itself.
     pub message_bytes_max: u64,
-    /// Entries sent to one follower and not yet acknowledged, in bytes. The limit starts here, and
-    /// grows by what the follower has acknowledged in the last election timeout.
+    /// The initial limit on the unacknowledged bytes in flight to one follower. The limit grows by
+    /// the bytes that the follower has acknowledged in about the last election timeout.
     pub in_flight_bytes_min: u64,
-    /// The most to which that limit grows. It takes precedence over the minimum.
+    /// The upper bound of that limit. It takes precedence over the minimum.
     pub in_flight_bytes_max: u64,
-    /// The same for all followers together. Each may have one message under way all the same, so
-    /// that those who take nothing cannot hold up those who do.
+    /// The limit on the bytes in flight to all followers together. Each follower may always have
+    /// one message in flight, so that stalled followers cannot block the others.
     pub in_flight_total_bytes_max: u64,
-    /// Entries that a leader holds without their being committed, in bytes; above it, proposals
-    /// are refused as overloaded.
+    /// The limit on a leader's uncommitted proposals, in bytes. Further proposals are rejected as
+    /// overloaded.
     pub uncommitted_bytes_max: u64,
-    /// Entries handed to the state machine at once, in bytes.
+    /// The maximum size of one batch of entries for the state machine, in bytes.
     pub apply_bytes_max: u64,
-    /// A snapshot is taken when entries of so many bytes were applied since the last one, or of
-    /// half as many: each server draws anew when the next one is due. The state machine's
-    /// [history](crate::StateMachine::history_bytes) can add up to four times as many.
+    /// The snapshot interval, in bytes of applied entries. Each snapshot is due after a random
+    /// amount between half of the interval and all of it, so that servers rarely write snapshots at
+    /// the same time. The state machine's [history](crate::StateMachine::history_bytes) can
+    /// postpone a snapshot by up to four times this value.
     pub snapshot_every_bytes: u64,
-    /// But not before entries were applied of this share of the newest snapshot's size: a large
-    /// state is not written more often than its log grows by as much.
+    /// Raises the snapshot interval to at least this percentage of the latest snapshot's size. This
+    /// bounds the write amplification of a large state.
     pub snapshot_growth_percent: u32,
-    /// So much of the log is kept behind a snapshot, for followers that lag a little.
+    /// The bytes of log that are retained before a snapshot, for followers that lag slightly.
     pub tail_bytes: u64,
-    /// So much of the log is kept, at most, for followers that need more of it: those that are
-    /// being sent a snapshot.
+    /// The maximum bytes of log that are retained for followers that are receiving a snapshot.
     pub pinned_bytes_max: u64,
-    /// Durable entries kept in memory for followers that lag a little, in bytes. A server that
-    /// knows of no such follower keeps a sixteenth.
+    /// The maximum size of the durable entries that are cached in memory, in bytes. Unless a
+    /// follower or the state machine lags, the cache is limited to a sixteenth of this size.
     pub window_bytes_max: u64,
 }
 
 impl Config {
-    /// Ticks in a heartbeat, as the driver gives them.
+    /// The number of ticks that the driver delivers per heartbeat interval.
     pub const TICKS_PER_HEARTBEAT: u32 = 10;
 
-    /// The settings of a server that has no reason to differ: an election timeout of ten to
-    /// twenty heartbeats.
+    /// Returns the default settings, with an election timeout of 10 to 20 heartbeat intervals.
     #[must_use]
     pub fn new(me: Member, boot: Boot) -> Self {
         Self {
@@ -86,10 +86,11 @@ impl Config {
         }
     }
 
-    /// Times are sums and small multiples of these, and must be numbers.
+    /// The limit on configured timeouts. Derived timeouts are sums and small multiples of them, and
+    /// must not overflow.
     const TICKS_MAX: u32 = u32::MAX / 8;
 
-    /// What is wrong with the settings, if anything.
+    /// Validates the settings, and describes the first invalid one.
     pub(super) fn check(&self) -> Result<(), String> {
         if self.heartbeat_ticks == 0 {
             return Err("the heartbeat interval must be at least one tick".into());
@@ -106,7 +107,7 @@ impl Config {
         if self.election_ticks_max < self.election_ticks_min {
             return Err("the maximum election timeout is less than the minimum".into());
         }
-        // Of each of these at least one byte, or nothing would ever move.
+        // These limits must be positive, or the node could make no progress.
         let needed = [
             ("command_bytes_max", self.command_bytes_max),
             ("message_bytes_max", self.message_bytes_max),

@@ -1,5 +1,5 @@
-//! What must hold after every input, in the words in which the types state it. The cheap checks
-//! stay on in release builds: a node that broke one must not go on.
+//! Assertions of the invariants that are documented on `Node`. The cheap checks also run in release
+//! builds, because it is safer to stop a node than to let it continue with a broken invariant.
 
 use super::membership::Voter;
 use super::replication::Progress;
@@ -7,8 +7,8 @@ use super::role::Role;
 use super::types::{HardState, Index};
 use super::{Node, quorum};
 
-/// What was seen of a node when its invariants last held. It decides nothing, so nodes that differ
-/// in it alone are equal.
+/// The values at the previous invariant check. They do not affect behavior, so equality and hashing
+/// ignore them.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct LastSeen {
     hard_state: HardState,
@@ -90,10 +90,12 @@ impl Node {
         }
     }
 
-    /// By brute force, unlike the sort that decides: a majority of each half holds the newest entry
-    /// of this leader's term that it has committed. So it is when it commits it; a configuration
-    /// that is appended afterwards may have other voters. It repeats what was just decided, so it
-    /// is left out where speed counts; the simulator looks at the disks themselves.
+    /// Asserts that a majority of each group of voters has stored the entry at the commit index. It
+    /// counts the voters directly, independently of the sort that computed the index.
+    ///
+    /// This holds only at the moment of the commit, because a later configuration may have other
+    /// voters. Release builds skip the check, since it repeats the commit decision. The simulator
+    /// checks the same property against the disks.
     pub(super) fn assert_commit_has_quorum(&self) {
         let Role::Leader(leader) = &self.role else { return };
         if self.commit < leader.term_start {
@@ -129,7 +131,7 @@ mod tests {
         Member { id, incarnation: Incarnation(n) }
     }
 
-    /// A candidate of three that voted for itself.
+    /// Returns a candidate in a cluster of three that has voted for itself.
     fn candidate() -> Node {
         let voter = |n| Voter { member: member(n), address: format!("a:{n}") };
         let founders = Configuration::new((1..=3).map(voter).collect()).unwrap();

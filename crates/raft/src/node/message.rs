@@ -1,5 +1,5 @@
-//! What servers say to each other. One variant per meaning: no field changes its sense with the
-//! situation, and none is there for another variant's sake.
+//! The messages that servers exchange. Each variant has one meaning and contains only the fields
+//! that it needs.
 
 use serde::{Deserialize, Serialize};
 
@@ -9,52 +9,52 @@ use super::types::{Boot, Entry, Index, Member, Position, SnapshotId, Term};
 /// A message with its sender, its receiver and the sender's current term.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Envelope {
-    /// Who says it.
+    /// The sender.
     pub from: Member,
-    /// Whom it is for; another incarnation of the same server must not take it.
+    /// The receiver. Another incarnation of the same server must ignore the message.
     pub to: Member,
-    /// The sender's term when it was said.
+    /// The sender's term when it created the message.
     pub term: Term,
-    /// What is said.
+    /// The message.
     pub message: Message,
 }
 
-/// What is said.
+/// A message of the Raft protocol.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum Message {
-    /// "Would you vote for me?" Asked before the term is raised, so that a server that cannot win
-    /// disturbs nobody (9.6).
+    /// Asks whether the receiver would vote for the sender. The sender has not incremented its term
+    /// yet, so a server that cannot win does not disrupt the leader (9.6).
     PreVoteRequest {
         /// The term in which the sender would campaign.
         campaign: Term,
-        /// The end of its log.
+        /// The last position of the sender's log.
         last: Position,
     },
-    /// "I would." Promises nothing, and goes only to the campaign it names.
+    /// Grants a pre-vote. It does not bind the sender, and counts only for the given campaign.
     PreVoteGranted {
-        /// The campaign that was asked about.
+        /// The campaign term of the request.
         campaign: Term,
     },
-    /// "I would not." The envelope's term tells a sender that lags behind what it missed
+    /// Refuses a pre-vote. The envelope's term lets a requester with a stale term catch up
     /// (etcd-io/etcd#8243).
     PreVoteRefused {
-        /// The campaign that was asked about.
+        /// The campaign term of the request.
         campaign: Term,
     },
-    /// "Vote for me in this term" (3.4).
+    /// Requests a vote in the envelope's term (`RequestVote`, 3.4).
     VoteRequest {
-        /// The end of the sender's log.
+        /// The last position of the sender's log, for the election restriction (3.6.1).
         last: Position,
-        /// Why it campaigns.
+        /// The reason for the election.
         reason: CampaignReason,
     },
-    /// "You have my vote in this term", said only once the vote is durable.
+    /// Grants the sender's vote in this term. It is sent only after the vote is durable (3.8).
     VoteGranted,
-    /// "You do not have my vote in this term."
+    /// Refuses the sender's vote in this term.
     VoteRefused,
-    /// Entries, or none: a heartbeat is an append without entries (3.5).
+    /// Replicates entries (`AppendEntries`, 3.5). A heartbeat is an append without entries.
     Append {
-        /// The position just before the first entry.
+        /// The position just before the first entry, for the consistency check.
         previous: Position,
         /// Contiguous entries from `previous.index + 1`.
         entries: Entries,
@@ -64,77 +64,83 @@ pub enum Message {
         /// [`Message::HeartbeatAck`].
         heartbeat_seq: u64,
     },
-    /// "My log equals yours up to here, durably."
+    /// Acknowledges an append: the sender's log matches the leader's up to `matched`, and is
+    /// durable up to that index.
     AppendAccepted {
         /// The last index that is both verified against this leader and durable.
         matched: Index,
     },
-    /// "My log equals yours up to `verified`, durably, but entry `matched + 1` is corrupt here:
-    /// count me only below it."
+    /// Acknowledges an append from a server with corrupt entries. Its log matches the leader's up
+    /// to `verified`, but counts toward a quorum only up to `matched`.
     AppendAcceptedInPart {
-        /// The last index below the first entry whose payload is damaged here.
+        /// The index before the sender's first corrupt entry.
         matched: Index,
-        /// The last index that is both verified against this leader and durable: send what
-        /// follows it.
+        /// The last index that is both verified against this leader and durable. Replication
+        /// continues after it.
         verified: Index,
     },
-    /// "I do not hold the position before those entries." If `hint` is that very position, it is
-    /// held, and there is no disk space for the entries. A follower that has no space for a
-    /// snapshot sends the snapshot's position in both fields.
+    /// Rejects an append, because the sender's log does not contain the append's previous position.
+    ///
+    /// If `hint` equals that position, the consistency check passed, but the sender has no disk
+    /// space for the entries. A follower that has no space for a snapshot sends the snapshot's
+    /// position in both fields.
     AppendRejected {
-        /// The position that was refused, to distinguish a late answer from a current one.
+        /// The previous index of the rejected append. The leader uses it to detect a stale
+        /// response.
         previous: Index,
-        /// The last position of the sender's log, at or below the refused index, whose term does
-        /// not exceed the refused term: nothing above it can match, so a probe goes back over a
-        /// whole term at once (3.5, the optimisation at its end).
+        /// The last position of the sender's log whose index and term do not exceed those of the
+        /// rejected position. No later entry can match, so the leader skips whole terms instead of
+        /// single entries (the optimization at the end of 3.5).
         hint: Position,
     },
-    /// "Your term is over": the answer to an append or a vote request of an older term. The
-    /// envelope says the term.
+    /// Rejects an append, a snapshot offer or a vote request of an earlier term. The envelope
+    /// carries the current term.
     StaleTerm,
-    /// "I still followed you in this term when I saw this number." It says nothing of the log, so
-    /// it does not wait for the disk. A quorum of these confirms reads, and that the leader still
-    /// has its quorum.
+    /// Confirms that the sender still followed the leader in this term when it received the
+    /// sequence number. The leader uses it to confirm reads (6.4) and to check its quorum (6.2). It
+    /// makes no claim about the log, so it does not wait for entries to become durable.
     HeartbeatAck {
         /// The highest number that the sender has seen from this leader.
         heartbeat_seq: u64,
     },
-    /// "The payloads of these entries are damaged here. What do they say?"
+    /// Requests intact copies of entries whose payloads are corrupt on the sender's disk.
     RepairRequest {
-        /// The entries, ascending.
+        /// The positions of the entries, in ascending order.
         positions: Vec<Position>,
     },
-    /// An answer to a [`Message::RepairRequest`]: of some of those positions, the first among
-    /// them.
+    /// The response to a [`Message::RepairRequest`]. It may cover only some of the requested
+    /// positions, starting with the first.
     RepairResponse {
-        /// What they say, ascending but not contiguous.
+        /// Intact entries, in ascending order but not necessarily contiguous.
         entries: Vec<Entry>,
-        /// Of these the sender does not have what they say either.
+        /// The requested positions of which the sender has no intact copy either.
         missing: Vec<Position>,
-        /// The index before the sender's log: a snapshot covers everything up to here.
+        /// The sender's last compacted index. A snapshot covers all entries up to it.
         compacted: Index,
     },
-    /// "The entries that you lack are gone from my log; I have this snapshot for you." Sent again
-    /// with every heartbeat until an [`AppendAccepted`](Message::AppendAccepted) reaches the
-    /// sender's log.
+    /// Offers a snapshot to a follower that needs compacted entries (chapter 5). The leader repeats
+    /// the offer with every heartbeat, until an [`AppendAccepted`](Message::AppendAccepted) shows
+    /// that the follower can continue from the leader's log.
     SnapshotOffer {
         /// The snapshot.
         snapshot: SnapshotId,
     },
-    /// "My log is intact, but I lost the state before it: I need a snapshot."
+    /// Requests a snapshot. The sender's log is intact, but it has lost the state that precedes the
+    /// log.
     SnapshotRequest {
-        /// Where the sender's log begins; an older snapshot would leave a gap.
+        /// The index after which the sender's log begins. An older snapshot would leave a gap.
         after: Index,
     },
-    /// "From which index on may I answer reads?" from a follower (6.4).
+    /// Requests a read index for the reads of a follower (6.4).
     ReadIndexRequest {
-        /// The boot of the sender, and a counter within it: an answer to an earlier start must not
-        /// be taken for an answer to this request.
+        /// The sender's boot number. Together with `counter` it identifies the request, so that a
+        /// response from before a restart cannot confirm a new read.
         boot: Boot,
-        /// Counts the requests of that boot.
+        /// The sequence number of the request within that boot.
         counter: u64,
     },
-    /// "A quorum confirmed, after your request came, that this index was committed."
+    /// Returns a read index. A quorum has confirmed that the sender was still the leader after the
+    /// follower's reads began.
     ReadIndexResponse {
         /// Copied from the request.
         boot: Boot,
@@ -143,35 +149,36 @@ pub enum Message {
         /// The read index.
         index: Index,
     },
-    /// "Campaign now: I transfer leadership to you" (3.10).
+    /// Tells the target of a leadership transfer to start an election immediately (3.10).
     TimeoutNow {
-        /// The end of the leader's log. A receiver whose log ends elsewhere ignores the message:
-        /// the transfer was given up.
+        /// The last position of the leader's log. A receiver whose log ends at another position
+        /// ignores the message, because it belongs to an aborted transfer.
         last: Position,
     },
     /// Like `PreVoteGranted`, from a voter on which the candidate's start does not count.
     PreVoteGrantedIfUnanimous {
-        /// The campaign that was asked about.
+        /// The campaign term of the request.
         campaign: Term,
     },
     /// Like `VoteGranted`, from a voter on which the candidate's start does not count. The
     /// candidate may use this vote only if all voters vote for it.
     VoteGrantedIfUnanimous,
-    /// "I cannot count this member; record its start."
+    /// Asks the leader to record the start of a member that does not count on the sender.
     StartRequest {
         /// The member.
         member: Member,
     },
-    /// "Which members have you reached at their addresses?"
+    /// Asks which members the receiver has reached at their listed addresses.
     DialsRequest,
     /// The response to `DialsRequest`, one for each member that the sender has reached.
     Dialed {
         /// The member.
         member: Member,
-        /// The start that was at its address.
+        /// The nonce of the start that responded at the member's address.
         nonce: u64,
     },
-    /// "I am fit to lead, and have this priority." A follower repeats it like a heartbeat.
+    /// Announces that the sender is able to lead, and its priority. A follower repeats it in every
+    /// heartbeat interval.
     Priority {
         /// The priority, which is above zero.
         priority: u8,
@@ -181,15 +188,14 @@ pub enum Message {
 /// Why a server campaigns.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum CampaignReason {
-    /// No leader sent it anything for an election timeout.
+    /// The election timeout expired without a message from a leader.
     ElectionTimeout,
-    /// The leader asked it to. Servers that hear from that leader may vote for it all the same
-    /// (3.10).
+    /// The leader requested the election, so leader stickiness does not apply (3.10).
     Transfer,
 }
 
 impl Message {
-    /// The message's name, for stories and diagrams.
+    /// The name of the variant, for traces and diagrams.
     #[must_use]
     pub fn name(&self) -> &'static str {
         match self {

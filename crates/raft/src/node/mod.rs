@@ -1,27 +1,32 @@
-//! The protocol, and nothing else. A [`Node`] is a function of its inputs: no clock (time is
-//! [`tick`](Node::tick)), no random numbers but those of a seed, no thread, file or socket. The
-//! same inputs give the same outputs, byte for byte, so it can be simulated and searched
-//! exhaustively.
+//! The Raft protocol as a deterministic state machine.
 //!
-//! This file is the contract and the dispatch: inputs are method calls, and all outputs leave
-//! through [`drain`](Node::drain). A message that depends on a write stays inside until
-//! [`on_durable`](Node::on_durable), so the caller cannot send it too early.
+//! A [`Node`] performs no I/O. Time advances through [`tick`](Node::tick), and all randomness comes
+//! from a seed. The same inputs therefore always produce the same outputs, which allows simulation
+//! and exhaustive model checking.
 //!
-//! - `election/`: campaigns, votes, stepping down, transfers of leadership.
-//! - `replication/`: the log, appends, commits, proposals.
+//! This file defines the interface and dispatches messages. Inputs are method calls, and
+//! [`drain`](Node::drain) returns all outputs. The node holds back a message that depends on a
+//! write until [`on_durable`](Node::on_durable) reports that write, so the caller cannot send the
+//! message too early. A crash can thus lose only state on which no other server relies
+//! (dissertation 3.8).
+//!
+//! - `election/`: campaigns, votes, role changes and leadership transfer.
+//! - `replication/`: the log, appends, the commit rule and proposals.
 //! - `read_index`: linearizable reads.
 //! - `membership/`: configurations and joint consensus.
-//! - `snapshot/`: writing, offering and installing snapshots, and compaction.
-//! - `disk/`: what waits for a sync; slow, full and damaged disks.
-//! - `quarantine`: what a server does if its state machine may be wrong.
-//! - `events/`: what a node reports to people.
-//! - `quorum`: counting majorities. `restore`: starting from the disk. `validate`: which messages
-//!   are ignored. `invariants`: what is asserted after every input.
+//! - `snapshot/`: writing, offering and installing snapshots, and log compaction.
+//! - `disk/`: messages that wait for a sync, and slow, full or corrupt disks.
+//! - `quarantine`: the restrictions on a server whose state machine may be wrong.
+//! - `events/`: events for logging and monitoring.
+//! - `quorum`: majority arithmetic.
+//! - `restore`: initialization from the durable state.
+//! - `validate`: checks on incoming messages.
+//! - `invariants`: the assertions that run after every input.
 //!
-//! Read `types`, `message` and `role` first.
+//! Read `types`, `message` and `role` first. Section numbers refer to Ongaro's dissertation.
 //!
-//! Architecture invariant: nothing here touches a thread, a clock, a file, a socket, a global
-//! random source, or the order of a hash map.
+//! Architecture invariant: this module uses no thread, clock, file, socket or global random source,
+//! and does not depend on the iteration order of a hash map.
 
 mod actions;
 mod config;
@@ -81,7 +86,8 @@ use replication::{AppendRequest, Log, OrphanedProposals, SendTrigger};
 use role::Role;
 use snapshot::Snapshots;
 
-/// A server that is its own majority waits for nobody.
+/// The election timeout of a server that is a majority by itself. It has no other leader to wait
+/// for.
 const SINGLETON_ELECTION_TICKS: u32 = 1;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -91,24 +97,26 @@ enum FetchPurpose {
     Repair(Member),
 }
 
-/// One server's part in the protocol.
+/// The Raft protocol state of one server.
 ///
-/// Invariants, asserted after every input and with every [`drain`](Node::drain):
-/// - compacted <= snapshot <= applied <= committed <= last, and snapshot <= durable; while there
-///   is no state, nothing is applied;
-/// - the term is never below that of the last entry;
-/// - term, commit and applied never go back; a vote changes only when the term grows;
-/// - corrupt entries are part of the log.
+/// These invariants are asserted after every input and in every [`drain`](Node::drain):
+/// - compacted <= snapshot <= applied <= committed <= last, and snapshot <= durable. While the
+///   state machine is missing, nothing is applied.
+/// - The current term is at least the term of the last entry.
+/// - The term, the commit index and the applied index never decrease. Once cast, a vote changes
+///   only when the term increases.
+/// - Every corrupt entry lies within the log.
 ///
-/// And asserted where it is decided:
-/// - what a leader commits in its term, a majority of voters holds durably (in debug builds).
+/// Debug builds also assert, whenever a leader advances its commit index, that a majority of the
+/// voters has stored the entry durably.
 ///
-/// Two nodes that are equal act alike from here on, which is what an exhaustive search needs.
+/// Two equal nodes behave identically for all future inputs. The model checker relies on this to
+/// skip states that it has already visited.
 ///
 /// # Example
 ///
-/// A node that is a cluster by itself elects itself, writes, and has its command to apply. Its
-/// owner does what every [`drain`](Node::drain) asks for, and says what is done.
+/// A single-node cluster elects itself, stores a command and applies it. The caller performs the
+/// actions that each [`drain`](Node::drain) returns, and reports their completion.
 ///
 /// ```
 /// use raft::node::{
@@ -151,15 +159,15 @@ pub struct Node {
     hard_state: HardState,
     log: Log,
     membership: Membership,
-    /// The new incarnations of all voters, until one of them leads.
+    /// During a relocation, the new incarnations of all voters, until one of them is elected.
     replacements: Option<Configuration>,
-    /// The commands with which that leader begins its term.
+    /// The commands that the leader elected by a relocation appends at the start of its term.
     first_commands: Vec<Payload>,
     /// The start from which the messages of each other server come.
     starts: BTreeMap<Member, Start>,
     /// The nonce of the start that another server has reached at each voter's address.
     dialed_by_others: BTreeMap<Member, u64>,
-    /// How much longer a start that does not count is expected to be recorded.
+    /// The remaining ticks during which a start that does not count is expected to be recorded.
     record_ticks_left: u32,
     /// A leader that lacked a committed entry. All messages are ignored from then on.
     forked_leader: Option<NodeId>,
@@ -169,27 +177,27 @@ pub struct Node {
     role: Role,
     orphaned_proposals: OrphanedProposals,
     snapshots: Snapshots,
-    /// Everything up to here is committed.
+    /// The commit index: the highest index that is known to be committed.
     commit: Index,
-    /// Handed to the state machine, and applied by it.
+    /// The last index handed to the state machine. `applied` is the last one that it has applied.
     applying: Index,
     applied: Index,
     last_leader: Option<(Member, Term)>,
     priorities: Priorities,
-    /// Bytes of entries that the disk can take beyond what it was given.
+    /// The disk space that is available for further entries, in bytes.
     free_bytes: u64,
     space: SpaceState,
     /// The size of a proposal that was refused for lack of disk space, until it would fit.
     refused_proposal_bytes: Option<u64>,
     is_quarantined: bool,
-    /// Counts the read index requests of this boot.
+    /// The number of read index requests sent during this boot.
     read_counter: u64,
     next_fetch: FetchId,
     fetching: BTreeMap<FetchId, FetchPurpose>,
-    /// Entries that were read back for the state machine.
+    /// Entries that were read from the disk for the state machine.
     fetched: Vec<Entry>,
     last_seen: LastSeen,
-    // What the next drain will give.
+    // The remaining fields collect the outputs of the next drain.
     outbox: Vec<Envelope>,
     fetches: Vec<Fetch>,
     ended: Vec<ProposalEnded>,
@@ -200,7 +208,8 @@ pub struct Node {
 }
 
 impl Node {
-    /// A tenth of a heartbeat has passed.
+    /// Advances logical time by one tick. A heartbeat interval is [`Config::heartbeat_ticks`]
+    /// ticks, ten by default.
     pub fn tick(&mut self) {
         self.tick_disk();
         self.tick_repair();
@@ -212,8 +221,9 @@ impl Node {
         let is_election_stalled = self.is_storing_vote() && self.known_leader().is_none();
         let timeout_ticks = self.read_index_timeout_ticks();
         match &mut self.role {
-            // The election cannot fail before this server's vote has left. Starting another would
-            // put the next vote behind this one, and so on for ever.
+            // The election timer pauses until this server's vote is durable. A new election would
+            // queue another vote behind that write, so with a disk slower than the timeout, no
+            // election would ever complete.
             _ if is_election_stalled => {}
             Role::Follower(follower) => {
                 follower.reads.tick(timeout_ticks);
@@ -231,7 +241,8 @@ impl Node {
         self.assert_invariants();
     }
 
-    /// A message came. Anything may come: what no correct server sends is ignored.
+    /// Processes a message from another server. An invalid message is dropped and reported as
+    /// [`Event::Ignored`].
     pub fn step(&mut self, envelope: Envelope) {
         if self.forked_leader.is_some() {
             return;
@@ -244,25 +255,29 @@ impl Node {
         self.assert_invariants();
     }
 
-    /// The only place that compares a sender's term with the own one (3.3).
+    /// Applies the term rules of section 3.3: a message of an earlier term is rejected, and a
+    /// message of a later term makes this server a follower in that term. The handlers called from
+    /// `step_in_term` can therefore assume that the sender is in the current term.
     fn step_by_term(&mut self, envelope: Envelope) {
         let Envelope { from, term, message, .. } = envelope;
         let mine = self.hard_state.term;
         let message = match message {
-            // What a position of the log says is the same in every term.
+            // A position identifies the same entry in every log (log matching, 3.5), so repairs are
+            // valid across terms.
             Message::RepairRequest { positions } => {
                 return self.on_repair_request(from, &positions);
             }
             Message::RepairResponse { entries, missing, compacted } => {
                 return self.on_repair_response(from, &entries, &missing, compacted);
             }
-            // A dial does not depend on the term either.
+            // Reports of dialed connections do not depend on the term either.
             Message::DialsRequest => return self.on_dials_request(from),
             Message::Dialed { member, nonce } => return self.on_dialed(member, nonce),
             message => message,
         };
         match &message {
-            // A pre-vote and its answer do not prove that their term exists.
+            // A pre-vote request or grant refers to a term that may never begin, so it must not
+            // change this server's term (9.6).
             Message::PreVoteRequest { campaign, last } => {
                 return self.on_pre_vote_request(from, *campaign, *last);
             }
@@ -274,7 +289,8 @@ impl Node {
                 let answer = VoteAnswer::GrantedIfUnanimous;
                 return self.on_vote_answer(from, *campaign, VoteKind::PreVote, answer);
             }
-            // A refusal carries the term of its sender. If that is later, it is adopted.
+            // A refusal carries the sender's current term. If that term is later, it is adopted
+            // below.
             Message::PreVoteRefused { campaign } if term <= mine => {
                 return self.on_vote_answer(
                     from,
@@ -287,8 +303,8 @@ impl Node {
         }
         if term < mine {
             match message {
-                // `VoteRefused` would carry this term, in which the sender has not asked for a vote
-                // yet.
+                // `StaleTerm` makes the sender adopt the current term. `VoteRefused` would carry
+                // that term too, and could be mistaken for the response to a later campaign in it.
                 Message::Append { .. }
                 | Message::SnapshotOffer { .. }
                 | Message::VoteRequest { .. } => self.send(from, Message::StaleTerm),
@@ -297,7 +313,9 @@ impl Node {
             return;
         }
         if term > mine {
-            // Leader stickiness does not apply to a campaign that the leader itself asked for.
+            // Leader stickiness (4.2.3) must be checked before the term is adopted, because the new
+            // term alone would depose the leader. It does not apply to an election that the leader
+            // requested (3.10).
             if matches!(
                 message,
                 Message::VoteRequest { reason: CampaignReason::ElectionTimeout, .. }
@@ -359,13 +377,13 @@ impl Node {
             Message::TimeoutNow { last } => self.on_timeout_now(from, last),
             Message::StartRequest { member } => _ = self.append_starts(Some(member)),
             Message::Priority { priority } => self.on_priority(from, priority),
-            // They only carry a term, which is adopted by now.
+            // Only the term of these messages matters here, and it has already been adopted.
             Message::StaleTerm
             | Message::PreVoteRequest { .. }
             | Message::PreVoteGranted { .. }
             | Message::PreVoteGrantedIfUnanimous { .. }
             | Message::PreVoteRefused { .. } => {}
-            // Answered before terms are compared.
+            // `step_by_term` handles these messages before it compares terms.
             Message::RepairRequest { .. }
             | Message::RepairResponse { .. }
             | Message::DialsRequest
@@ -373,19 +391,22 @@ impl Node {
         }
     }
 
-    /// The append of this ticket is on the disk, for good. Appends complete in order. If its owner
-    /// stood still for it, `took_ticks` is how many ticks were not given meanwhile.
+    /// Reports that the append with this ticket is durable, and releases the messages that depend
+    /// on it. Appends must complete in order.
+    ///
+    /// If the write blocked the caller, `took_ticks` is the number of ticks that the caller could
+    /// not deliver in the meantime.
     ///
     /// # Panics
-    /// It is not the oldest append that was handed out and is not complete.
+    /// Panics if `ticket` does not belong to the oldest incomplete append.
     pub fn on_durable(&mut self, ticket: Ticket, took_ticks: u32) {
         let released = self.durability.complete(ticket);
         self.record_write(ticket, took_ticks);
         self.on_repairs_durable(ticket);
         self.on_install_durable(ticket);
         let term = self.hard_state.term;
-        // Votes and acknowledgements of an earlier term are of no use, nor are the requests of a
-        // campaign that was given up.
+        // Messages that became obsolete during the write are dropped: those of an earlier term, and
+        // the requests of a campaign that has ended.
         let role = self.role();
         let is_of_use = |it: &Envelope| {
             it.term == term
@@ -401,7 +422,8 @@ impl Node {
         self.assert_invariants();
     }
 
-    /// The entries that a fetch asked for, at least the first of them.
+    /// Delivers the result of a [`Fetch`]: a prefix of the requested range, with at least one
+    /// entry.
     pub fn on_fetched(&mut self, id: FetchId, entries: Vec<Entry>) {
         match self.fetching.remove(&id) {
             Some(FetchPurpose::Apply) => self.fetched = entries,
@@ -418,7 +440,7 @@ impl Node {
         }
     }
 
-    /// Takes everything that the node wants done.
+    /// Returns the actions that have accumulated since the last call.
     pub fn drain(&mut self) -> Actions {
         self.resume_appends();
         self.begin_read_batch();

@@ -1,17 +1,20 @@
-//! Counting majorities, in one group of voters or, while the voters change, in two at once
-//! (dissertation 4.3). Pure arithmetic with no Raft in it, tested exhaustively.
+//! Majority arithmetic for one group of voters, or for the two groups of a joint configuration
+//! (dissertation 4.3).
+//!
+//! The safety of Raft rests on one property of this module: any two majorities of a group have a
+//! voter in common. The module has no protocol state, and is tested exhaustively.
 
-/// How many of `voters` are a majority: more than half, so three of four.
+/// The size of the smallest majority of `voters`: more than half, for example three of four.
 #[must_use]
 pub fn majority(voters: usize) -> usize {
     voters / 2 + 1
 }
 
-/// The highest value that a majority has reached, where each voter stands at one of `values`.
-/// With no voters nothing is ever reached.
+/// Returns the highest value that a majority of `values` has reached, or `None` if there are no
+/// values. Reorders `values`.
 ///
-/// A plain sort: an optimised walk once committed without a quorum (databendlabs/openraft#1802).
-/// `values` is reordered.
+/// This deliberately uses a plain sort. An optimized algorithm in another implementation committed
+/// entries without a quorum (databendlabs/openraft#1802).
 #[must_use]
 fn reached_by_majority(values: &mut [u64]) -> Option<u64> {
     values.sort_unstable_by(|left, right| right.cmp(left));
@@ -19,28 +22,31 @@ fn reached_by_majority(values: &mut [u64]) -> Option<u64> {
     values.get(majority(values.len()) - 1).copied()
 }
 
-/// How a ballot stands.
+/// The state of a vote count.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum VoteResult {
-    /// A majority of each group has said yes.
+    /// A majority of each group has granted its vote.
     Won,
-    /// Some group cannot give a majority any more.
+    /// At least one group can no longer reach a majority.
     Lost,
-    /// It depends on who has not answered.
+    /// The result depends on voters that have not responded yet.
     Pending,
 }
 
-/// One group of voters, or two of which each must agree: the majorities of the two are counted
-/// apart, never one of the union. A voter in both counts in both.
+/// One group of voters, or the two groups of a joint configuration.
+///
+/// A joint quorum needs a separate majority of each group (4.3). A majority of the union would not
+/// be enough, because it need not intersect every majority of either group. A voter that belongs to
+/// both groups counts in both.
 #[derive(Clone, Copy, Debug)]
 pub struct Quorum<'a, V> {
     group: &'a [V],
-    /// Empty unless there are two.
+    /// The second group of a joint configuration, or else empty.
     second: &'a [V],
 }
 
 impl<'a, V> Quorum<'a, V> {
-    /// The voters of `group` decide, together with those of `second` unless that is empty.
+    /// Creates a quorum of `group`, or a joint quorum of both groups if `second` is not empty.
     #[must_use]
     pub fn new(group: &'a [V], second: &'a [V]) -> Self {
         Self { group, second }
@@ -52,8 +58,8 @@ impl<'a, V> Quorum<'a, V> {
         std::iter::once(self.group).chain(second)
     }
 
-    /// The highest value that a majority of each group has reached, where each voter stands at
-    /// `at`. With no voters nothing is ever reached.
+    /// Returns the highest value that a majority of each group has reached, where `at` gives the
+    /// value of each voter. Returns `None` if there are no voters.
     #[must_use]
     pub fn reached(&self, at: impl Fn(&V) -> u64) -> Option<u64> {
         let in_group = |group: &[V]| {
@@ -64,14 +70,15 @@ impl<'a, V> Quorum<'a, V> {
         self.groups().map(in_group).min().flatten()
     }
 
-    /// Whether those that are `in_it` are a quorum: a majority of each group.
+    /// Whether the voters that satisfy `in_it` include a majority of each group.
     #[must_use]
     pub fn has(&self, in_it: impl Fn(&V) -> bool) -> bool {
         self.groups()
             .all(|group| group.iter().filter(|voter| in_it(voter)).count() >= majority(group.len()))
     }
 
-    /// How a ballot stands in which each voter has said yes, no, or nothing yet.
+    /// Counts the votes. `vote` returns whether a voter granted its vote, or `None` if it has not
+    /// responded.
     #[must_use]
     pub fn vote_result(&self, vote: impl Fn(&V) -> Option<bool>) -> VoteResult {
         if self.has(|voter| vote(voter) == Some(true)) {
@@ -105,7 +112,7 @@ mod tests {
         assert_eq!(Quorum::new(&[], &[1]).reached(|_| 1), None);
     }
 
-    /// Every assignment of small values to up to seven voters, against the definition.
+    /// Compares every assignment of small values to up to seven voters with the definition.
     #[test]
     fn the_reached_value_is_the_largest_that_a_majority_is_at_or_above() {
         for voters in 1..=7_u32 {
@@ -122,9 +129,9 @@ mod tests {
         }
     }
 
-    /// One group of up to seven voters, and every pair of groups among so many: each voter is in
-    /// the first, in the second, or in both. (Which of them is called what makes no difference, so
-    /// the sizes say it all.)
+    /// Calls `check` with every single group and every pair of groups of up to seven voters. Each
+    /// voter is in the first group, the second, or both. Voters are interchangeable, so it is
+    /// enough to enumerate the sizes of these three sets.
     fn pairs_of_groups(check: impl Fn(&[usize], &[usize], usize)) {
         for voters in 1..=7_usize {
             let all: Vec<usize> = (0..voters).collect();
@@ -141,7 +148,7 @@ mod tests {
         }
     }
 
-    /// Whether more than half of a group, if there is one, is in a set of bits.
+    /// Whether the bit set `set` contains more than half of `group`. An empty group always passes.
     fn more_than_half(group: &[usize], set: u32) -> bool {
         group.is_empty()
             || 2 * group.iter().filter(|&&voter| set & (1 << voter) != 0).count() > group.len()
@@ -194,7 +201,8 @@ mod tests {
                 };
                 let wins = |set| more_than_half(first, set) && more_than_half(second, set);
                 let (yes, open) = (set_of(&|it| it == Some(true)), set_of(&|it| it.is_none()));
-                // Every way in which the others might still answer.
+                // These are all subsets of the outstanding voters that could still grant their
+                // votes.
                 let endings = (0..1_u32 << voters).filter(|set| set & !open == 0);
                 let won: Vec<bool> = endings.map(|set| wins(yes | set)).collect();
                 let defined = match (won.contains(&true), won.contains(&false)) {

@@ -1,5 +1,5 @@
-//! The node's only source of chance: a small generator whose seed is handed in, so that the same
-//! seed gives the same elections. It need not be unpredictable, only evenly spread.
+//! The node's pseudorandom number generator. The caller supplies the seed, so runs are
+//! reproducible. The output must be uniformly distributed, but need not be unpredictable.
 
 /// `SplitMix64` (Steele, Lea, Flood: "Fast splittable pseudorandom number generators", 2014).
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -20,13 +20,14 @@ impl Random {
         mixed ^ (mixed >> 31)
     }
 
-    /// A number from `low` to `high`, both included.
+    /// Returns a number in `low..=high`, or `low` if that range is empty.
     pub(super) fn between(&mut self, low: u32, high: u32) -> u32 {
         if low >= high {
             return low;
         }
         let span = u64::from(high.saturating_sub(low)) + 1;
-        // The bias of a 64-bit remainder over a span of 32 bits is far below what matters here.
+        // The modulo bias is negligible, because the span has at most 32 bits and the random number
+        // has 64.
         low + u32::try_from(self.next() % span).unwrap_or(0)
     }
 }

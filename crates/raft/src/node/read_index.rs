@@ -1,13 +1,24 @@
-//! Linearizable reads without the log (dissertation 6.4). The leader records its commit index and
-//! sends a new heartbeat sequence number with its appends. When a quorum has acknowledged that
-//! number, or a later one, no later leader can have committed anything before it was sent. So a
-//! state machine that has applied the recorded index may answer. One number confirms all reads that
-//! were queued before it. A follower's request needs no new number if that follower and the leader
-//! are a quorum.
+//! Linearizable reads that do not write to the log (dissertation 6.4).
 //!
-//! The leader counts the numbers itself, and never uses one twice in its term. Systems that told
-//! requests apart by names of the caller have confirmed reads with old acknowledgements
-//! (etcd-io/etcd#7331, #20418).
+//! A read must observe every write that was committed before the read began. The leader ensures
+//! this in four steps:
+//!
+//! 1. It waits until it has committed an entry of its own term. Its commit index then covers all
+//!    entries that earlier leaders committed.
+//! 2. It records its commit index as the *read index*, and sends a new heartbeat sequence number
+//!    with its appends.
+//! 3. It waits until a quorum has acknowledged that number or a later one. Those servers were still
+//!    in its term after the read began. The voters of any later leader include one of them, so no
+//!    later leader had been elected when the read began.
+//! 4. It reports the read index. The caller serves the read once that index is applied.
+//!
+//! One sequence number confirms all reads that were queued before it. A follower requests a read
+//! index from the leader, and serves its reads from its own state machine. No step depends on
+//! clocks or writes to the disk.
+//!
+//! The leader generates the sequence numbers itself and never reuses one within its term.
+//! Implementations that identified requests by caller-supplied IDs have confirmed reads with stale
+//! acknowledgements (etcd-io/etcd#7331, #20418).
 
 use std::collections::VecDeque;
 
@@ -17,24 +28,24 @@ use super::message::Message;
 use super::types::{Boot, Index, Member, ReadId};
 use super::{Node, Role};
 
-/// Why a read was not begun.
+/// Why a read was rejected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ReadError {
-    /// Nobody is known to lead, so nobody can confirm it.
+    /// This server knows no leader that could confirm the read.
     #[error("no leader is known")]
     NoLeader,
 }
 
-/// Who waits for a heartbeat to be acknowledged.
+/// A read that waits for a quorum to acknowledge a heartbeat.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(super) enum ReadWaiter {
-    /// A read of this server.
+    /// A read on the leader itself.
     Local(ReadId),
-    /// All reads of a follower that it sent in one request.
+    /// One request of a follower, which covers a batch of its reads.
     Remote { member: Member, boot: Boot, counter: u64 },
 }
 
-/// A leader's reads.
+/// The reads that a leader has not confirmed yet.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(super) struct PendingReads {
     /// The latest heartbeat sequence number.
@@ -58,8 +69,9 @@ impl PendingReads {
         self.heartbeat_seq
     }
 
-    /// Takes the next sequence number, for the reads that wait and for the heartbeat: its
-    /// acknowledgements are also how a leader knows that it still has its quorum.
+    /// Increments the sequence number, and assigns it and the read index `index` to the waiting
+    /// reads. Every heartbeat takes a new number even if no read waits, because the quorum check
+    /// needs the acknowledgements too.
     pub(super) fn begin(&mut self, index: Index) {
         self.heartbeat_seq += 1;
         if !self.waiting.is_empty() {
@@ -72,7 +84,7 @@ impl PendingReads {
         }
     }
 
-    /// Takes the next sequence number, and confirms no reads with it.
+    /// Increments the sequence number, but leaves the waiting reads in the queue.
     pub(super) fn begin_without_reads(&mut self) {
         self.heartbeat_seq += 1;
     }
@@ -92,8 +104,9 @@ impl PendingReads {
             if waiters.clone().any(is_late) {
                 return;
             }
-            // A follower that asks again has given up its earlier request, and would ignore the
-            // answer to it. So each follower waits here once, however long no quorum answers.
+            // A new request means that the follower has abandoned its earlier one and would ignore
+            // the response. Dropping the earlier request limits the queue to one request per
+            // follower, even while no quorum responds.
             let asks_again = |other: &ReadWaiter| match other {
                 ReadWaiter::Remote { member: asker, .. } => *asker == member,
                 ReadWaiter::Local(_) => false,
@@ -107,7 +120,7 @@ impl PendingReads {
         self.waiting.push(waiter);
     }
 
-    /// Takes the reads whose number a quorum has acknowledged, with their read index.
+    /// Removes the reads with sequence numbers up to `acked`, and returns each with its read index.
     fn take_confirmed(&mut self, acked: u64) -> Vec<(Index, ReadWaiter)> {
         let mut confirmed = Vec::new();
         while self.unconfirmed.front().is_some_and(|batch| batch.heartbeat_seq <= acked) {
@@ -117,7 +130,7 @@ impl PendingReads {
         confirmed
     }
 
-    /// Takes every reader of this server that was not confirmed.
+    /// Removes all unconfirmed reads, and returns the local ones. Followers retry after a timeout.
     pub(super) fn abandon(&mut self) -> Vec<ReadId> {
         let waiting = std::mem::take(&mut self.waiting);
         let unconfirmed = std::mem::take(&mut self.unconfirmed);
@@ -133,23 +146,23 @@ impl PendingReads {
     }
 }
 
-/// The reads of a follower: it sends one request to the leader at a time, for all reads that came
-/// before it.
+/// The reads of a follower. At most one request is in flight, and it covers only the reads that
+/// began before it was sent. A later read waits for the next request, because the read index of the
+/// current one may miss a write that the read must observe.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(super) struct FollowerReads {
     /// Reads for the next request.
     waiting: Vec<ReadId>,
     in_flight: Option<ReadIndexCall>,
-    /// How often the timeout was doubled. Where messages take long, an answer would otherwise
-    /// always come too late.
+    /// The number of times that the timeout has been doubled. Without this backoff, every response
+    /// on a high-latency link would arrive after its request had timed out.
     backoff: u32,
 }
 
-/// A request without an answer is given up after so many heartbeats, or later if answers were slow
-/// before.
+/// The timeout of a read index request before backoff, in heartbeat intervals.
 const READ_INDEX_TIMEOUT_HEARTBEATS: u32 = 2;
 
-/// The timeout is doubled at most so often.
+/// The maximum number of times that the timeout is doubled.
 const BACKOFF_MAX: u32 = 6;
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -160,8 +173,8 @@ struct ReadIndexCall {
 }
 
 impl FollowerReads {
-    /// A tick. After the timeout the reads of an unanswered request join the next one. `limit` is
-    /// the shortest timeout.
+    /// Advances the age of the request in flight. If it times out, its reads join the next request.
+    /// `limit` is the timeout before backoff.
     pub(super) fn tick(&mut self, limit: u32) {
         let limit = limit.saturating_mul(1 << self.backoff);
         let Some(call) = &mut self.in_flight else { return };
@@ -172,7 +185,8 @@ impl FollowerReads {
         }
     }
 
-    /// Takes the request with this counter, if it is the one in flight.
+    /// Removes and returns the request in flight if it has this counter. A fast response reduces
+    /// the backoff.
     fn take_answered(&mut self, counter: u64, limit: u32) -> Option<ReadIndexCall> {
         let call = self.in_flight.take_if(|call| call.counter == counter)?;
         let quick = limit.saturating_mul(1 << self.backoff) / 4;
@@ -186,7 +200,7 @@ impl FollowerReads {
         self.in_flight.is_some()
     }
 
-    /// Takes every read that was not answered.
+    /// Removes and returns all unconfirmed reads.
     pub(super) fn abandon(&mut self) -> Vec<ReadId> {
         let in_flight = self.in_flight.take().map(|call| call.reads).unwrap_or_default();
         in_flight.into_iter().chain(std::mem::take(&mut self.waiting)).collect()
@@ -194,11 +208,11 @@ impl FollowerReads {
 }
 
 impl Node {
-    /// Asks from which index on a read may be answered. The read ends exactly once, in
+    /// Requests a read index for a linearizable read. The outcome is reported exactly once, in
     /// [`Actions::reads`](super::Actions::reads).
     ///
     /// # Errors
-    /// There is no leader to confirm it; nothing was begun.
+    /// Returns an error if no leader is known. No outcome is reported in that case.
     pub fn request_read(&mut self, id: ReadId) -> Result<(), ReadError> {
         match &mut self.role {
             Role::Leader(leader) => leader.pending_reads.queue(ReadWaiter::Local(id)),
@@ -210,8 +224,9 @@ impl Node {
         Ok(())
     }
 
-    /// Starts to confirm the reads that wait, once an entry of this term is committed. Before that
-    /// a new leader does not know what earlier leaders committed (6.4).
+    /// Starts to confirm the waiting reads, provided that an entry of this term is committed. A new
+    /// leader has all committed entries (leader completeness), but until then its commit index may
+    /// not cover them (6.4).
     pub(super) fn begin_read_batch(&mut self) {
         let commit = self.commit;
         let Role::Leader(leader) = &mut self.role else { return };
@@ -221,7 +236,7 @@ impl Node {
         }
     }
 
-    /// Ends all reads that a quorum has confirmed.
+    /// Completes the reads whose sequence number a quorum has acknowledged.
     pub(super) fn confirm_reads(&mut self) {
         let Role::Leader(leader) = &self.role else { return };
         let heartbeat_seq = leader.pending_reads.heartbeat_seq;
@@ -255,12 +270,13 @@ impl Node {
 
     pub(super) fn on_read_index_request(&mut self, from: Member, boot: Boot, counter: u64) {
         let Role::Leader(leader) = &self.role else { return };
-        // A server that is not sent the log cannot have learned from it who leads.
+        // The leader serves only the servers to which it replicates its log.
         if !leader.progress.contains_key(&from) {
             return;
         }
-        // The follower was in this term after its reads began, and so is this server. If the two
-        // are a quorum, no later leader was elected before the reads began.
+        // The request proves that the follower was in this term after its reads began, and this
+        // server is still in the term. If the two form a quorum, no later leader can have been
+        // elected before the reads began, so no heartbeat round is needed.
         let is_witness = |voter: &Voter| voter.member == from || voter.member == self.config.me;
         if self.commit >= leader.term_start && self.is_quorum(is_witness) {
             self.send(from, Message::ReadIndexResponse { boot, counter, index: self.commit });
@@ -284,7 +300,7 @@ impl Node {
         self.send(leader, Message::ReadIndexRequest { boot, counter });
     }
 
-    /// The shortest timeout of a request to the leader.
+    /// The timeout of a read index request before backoff.
     pub(super) fn read_index_timeout_ticks(&self) -> u32 {
         READ_INDEX_TIMEOUT_HEARTBEATS * self.config.heartbeat_ticks
     }
@@ -296,7 +312,8 @@ impl Node {
         let limit = self.read_index_timeout_ticks();
         let Role::Follower(follower) = &mut self.role else { return };
         let Some(call) = follower.reads.take_answered(counter, limit) else { return };
-        // The leader says that `index` is committed; of that, what it has verified here.
+        // The read index is committed in the leader's log. This server may commit only the prefix
+        // that is known to match that log.
         let verified = follower.verified;
         for id in call.reads {
             self.reads.push(ReadEnded { id, outcome: Ok(index) });
@@ -304,7 +321,7 @@ impl Node {
         self.commit_to(index.min(verified));
     }
 
-    /// Ends reads that can no longer be confirmed.
+    /// Fails reads that can no longer be confirmed.
     pub(super) fn abandon_reads(&mut self, reads: Vec<ReadId>) {
         let ended = reads.into_iter().map(|id| ReadEnded { id, outcome: Err(LeadershipChanged) });
         self.reads.extend(ended);

@@ -1,4 +1,8 @@
-//! Starting from what is on the disk, after checking that it hangs together.
+//! Creates a node from its durable state, after checking that the state is consistent.
+//!
+//! The term, the vote and the log survive a restart (dissertation 3.8). The role and the commit
+//! index do not: a node restarts as a follower whose commit index is that of its snapshot, and
+//! learns the rest from the leader.
 
 use std::collections::BTreeMap;
 
@@ -17,34 +21,35 @@ use super::types::{
 };
 use super::{Node, SINGLETON_ELECTION_TICKS};
 
-/// What a server finds on its disk when it starts.
+/// The state that a server reads from its disk when it starts.
 #[derive(Clone, Debug)]
 pub struct DurableState {
-    /// Term and vote.
+    /// The current term and vote.
     pub hard_state: HardState,
     /// The position before the first entry of the log.
     pub start: Position,
     /// The first position of each run of equal terms in the log, ascending.
     pub runs: Vec<Position>,
-    /// The end of the log.
+    /// The last position of the log.
     pub last: Position,
-    /// The newest entries, as many as are worth keeping in memory.
+    /// A suffix of the log to keep in memory. It may be empty.
     pub recent: Vec<Entry>,
     /// The snapshot that the state machine starts from, if there is one.
     pub snapshot: Option<SnapshotId>,
-    /// Whether the state machine could be read back from it.
+    /// Whether the state machine could be restored from that snapshot.
     pub state_machine: StateMachineStatus,
-    /// The configuration at the snapshot; without one that at `start`, or the empty one.
+    /// The configuration as of the snapshot. Without a snapshot, this is the configuration as of
+    /// `start`, or the empty configuration.
     pub configuration: Configuration,
-    /// Every configuration in the log behind the snapshot, with its index, ascending.
+    /// Every configuration entry after the snapshot, with its index, in ascending order.
     pub configurations: Vec<(Index, Configuration)>,
-    /// The entries of the log whose payloads are damaged, ascending.
+    /// The entries whose payloads are corrupt, in ascending order.
     pub corrupt: Vec<CorruptEntry>,
 }
 
 impl DurableState {
-    /// The state of a server of `configuration` that holds no entry and has not voted: what nodes
-    /// start from that live in memory alone.
+    /// Returns the state of a member of `configuration` that has an empty log and has not voted. It
+    /// is the initial state of a node that runs only in memory.
     #[must_use]
     pub fn new(configuration: Configuration) -> Self {
         Self {
@@ -62,10 +67,10 @@ impl DurableState {
     }
 }
 
-/// Why a node cannot start from what was found.
+/// Why a node cannot be restored.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum RestoreError {
-    /// The log does not hang together.
+    /// The log is inconsistent.
     #[error("the log is inconsistent: {0}")]
     Log(String),
     /// The hard state is older than the log.
@@ -75,45 +80,45 @@ pub enum RestoreError {
     TermLost {
         /// The term of the hard state.
         term: Term,
-        /// The end of the log.
+        /// The last position of the log.
         last: Position,
     },
-    /// The log does not go on where the snapshot ends.
+    /// The log does not contain the position at which the snapshot ends.
     #[error("the log ({start} to {last}) does not contain the snapshot's last entry, {snapshot}")]
     Snapshot {
-        /// The end of the snapshot.
+        /// The last position that the snapshot covers.
         snapshot: Position,
         /// The position before the log.
         start: Position,
-        /// The end of the log.
+        /// The last position of the log.
         last: Position,
     },
-    /// The settings name another member, or another start of it, than the directory belongs to. A
-    /// server that speaks as what it is not can vote twice.
+    /// The member or boot number in the settings differs from that of the data directory. A server
+    /// that ran under another member's identity could cast a second vote for that member.
     #[error(
         "the data directory belongs to {found} (boot {found_boot}), not {wanted} (boot {boot})"
     )]
     OtherMember {
-        /// Whose directory it is.
+        /// The member to which the directory belongs.
         found: Member,
-        /// Which start of it this is.
+        /// The boot number of the directory.
         found_boot: Boot,
-        /// Whom the settings name.
+        /// The member in the settings.
         wanted: Member,
-        /// Which start of it.
+        /// The boot number in the settings.
         boot: Boot,
     },
-    /// A setting makes no sense.
+    /// A setting is invalid.
     #[error("{0}")]
     Config(String),
 }
 
 impl Node {
-    /// A node that continues from what its server finds on the disk, as a follower. `seed`
-    /// decides its election timeouts and when it writes snapshots.
+    /// Creates a follower from the durable state of its server. `seed` determines the randomized
+    /// election timeouts and snapshot intervals.
     ///
     /// # Errors
-    /// What was found does not hang together, or a setting makes no sense.
+    /// Returns an error if the state is inconsistent or a setting is invalid.
     pub fn restore(config: Config, state: DurableState, seed: u64) -> Result<Self, RestoreError> {
         config.check().map_err(RestoreError::Config)?;
         let DurableState { hard_state, start, runs, last, recent, .. } = state;
@@ -198,7 +203,8 @@ impl Node {
     }
 }
 
-/// A follower without a leader, until its timer is drawn.
+/// Returns a follower without a leader. Its timer is a placeholder that `begin_as_follower`
+/// replaces.
 fn follower_of_nobody() -> Follower {
     Follower {
         leader: None,

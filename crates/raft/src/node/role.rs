@@ -1,6 +1,9 @@
-//! The four roles. The state of a role lives in it, so leaving the role drops that state. A
-//! transfer, a pending read or a follower's progress that outlives its leadership is a bug that
-//! cannot be written here (hashicorp/raft#696).
+//! The four roles of a server: follower, candidate and leader (dissertation 3.3), and pre-candidate
+//! (9.6).
+//!
+//! Each role owns its state, so leaving the role drops that state. A transfer, a pending read or a
+//! follower's progress therefore cannot outlive the leadership to which it belongs (compare
+//! hashicorp/raft#696).
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -18,93 +21,98 @@ pub(super) enum Role {
     Leader(Leader),
 }
 
-/// Follows a leader, or waits to hear from one.
+/// The state of a follower. It is reset whenever the term or the leader changes.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) struct Follower {
-    /// The leader of this term, once a message of it has arrived.
+    /// The leader of the current term, once a message from it has arrived.
     pub(super) leader: Option<Member>,
-    /// The highest index up to which this leader's appends have matched the log in this term.
+    /// The highest index up to which this log is known to match the leader's log.
     pub(super) verified: Index,
-    /// Whether it lacks entries that the leader has committed.
+    /// Whether this server lacks entries that the leader has committed.
     pub(super) lag: Lag,
-    /// The highest heartbeat sequence number of this leader that was acknowledged.
+    /// The highest heartbeat sequence number that this server has acknowledged to the leader.
     pub(super) seq_acked: u64,
-    /// The number with which this server last told the leader that its next entry does not fit on
-    /// the disk.
+    /// The heartbeat sequence number at which this server last rejected an append for lack of disk
+    /// space.
     pub(super) space_refused_seq: Option<u64>,
-    /// Whether the reason why this server does not campaign was reported since it last had a
-    /// leader.
+    /// Whether `Event::CannotCampaign` has been reported since this server last had a leader.
     pub(super) blocker_reported: bool,
     pub(super) timer: ElectionTimer,
     pub(super) reads: FollowerReads,
     pub(super) postponed: PostponedAppends,
 }
 
-/// Whether a follower lacks committed entries, by the commit index that its leader has sent.
+/// Whether a follower lacks committed entries, according to the commit index that its leader sent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(super) enum Lag {
-    /// It has all of them.
+    /// The follower has all committed entries.
     None,
-    /// It lacks some, or has had no append of this leader yet. The first that arrives is reported.
+    /// The follower lacks committed entries, or has received no append from this leader yet. The
+    /// lag is reported when the first missing entry arrives.
     Unreported,
-    /// It lacks some, and that has been reported.
+    /// The follower lacks committed entries, and has reported the lag.
     Reported,
 }
 
-/// Asks for votes: whether it would get them (pre-candidate) or to get them (candidate).
+/// The state of a pre-candidate, which collects pre-votes, or of a candidate, which collects votes.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) struct Campaign {
-    /// The term of the campaign; the current one for a candidate, the next for a pre-candidate.
+    /// The term of the campaign: the current term for a candidate, and the next term for a
+    /// pre-candidate.
     pub(super) term: Term,
-    /// Each voter's answer; the first one counts.
+    /// The first response of each voter. Later responses are ignored.
     pub(super) votes: BTreeMap<Member, VoteAnswer>,
-    /// If this pre-candidate was a candidate until its timeout, the answers of that election.
+    /// The votes of the preceding election, if this server became a pre-candidate because that
+    /// election timed out. A late vote resumes it.
     pub(super) undecided: Option<BTreeMap<Member, VoteAnswer>>,
-    /// Ticks without a leader when the campaign began.
+    /// The number of ticks that had passed without a leader when the campaign began.
     pub(super) silent_ticks: u32,
     pub(super) timer: ElectionTimer,
 }
 
-/// Leads.
+/// The state of a leader.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) struct Leader {
-    /// The other members, and removed ones until they know that they are removed.
+    /// The replication progress of the other members. A removed member stays here until it knows of
+    /// its removal.
     pub(super) progress: BTreeMap<Member, Progress>,
-    /// The index of the empty entry of its own term.
+    /// The index of the empty entry with which this leader began its term.
     pub(super) term_start: Index,
-    /// No majority has dialed this start, so it was elected unanimously, and may be a copy.
+    /// Whether this leader needed a unanimous vote because no majority has dialed its start. It may
+    /// then be running on a copy of a data directory.
     pub(super) is_undialed: bool,
     pub(super) heartbeat_elapsed: u32,
     pub(super) pending_reads: PendingReads,
-    /// Last index and bytes of each batch of proposals that is not committed.
+    /// The last index and the size in bytes of each uncommitted batch of proposals.
     pub(super) uncommitted: VecDeque<(Index, u64)>,
     pub(super) uncommitted_bytes: u64,
     pub(super) reconfiguration: Reconfiguration,
-    /// Leadership is being transferred, and no proposals are accepted.
+    /// The leadership transfer in progress. While there is one, proposals are rejected.
     pub(super) transfer: Option<Transfer>,
-    /// Targets that let a transfer time out. Others are tried first.
+    /// The targets of transfers that timed out. Other voters are tried first.
     pub(super) unresponsive: Vec<Member>,
     /// Ticks until a leader without disk space tries another transfer.
     pub(super) retry_transfer_in: Option<u32>,
-    /// After a transfer has timed out, the leader does not give way again for so many ticks.
+    /// The remaining ticks during which a slow disk triggers no transfer, because the previous
+    /// transfer timed out.
     pub(super) pause_ticks_left: u32,
     /// The healthy followers that announce a priority.
     pub(super) contenders: BTreeMap<Member, Contender>,
 }
 
-/// Counts ticks since there was last a reason not to campaign.
+/// The election timer. A server starts a campaign when it expires.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(super) struct ElectionTimer {
     pub(super) elapsed: u32,
-    /// Drawn anew for every wait, so that two servers rarely campaign at once (3.4).
+    /// The timeout is randomized at every reset, so that split votes are rare (3.4).
     pub(super) timeout: u32,
-    /// For so many more ticks campaigns follow each other quickly, since the leader is known to
-    /// have crashed. A message of a leader ends it sooner.
+    /// The remaining ticks during which campaigns are retried quickly, because the leader is known
+    /// to have crashed. A message from a leader ends this period.
     pub(super) fast_retry_ticks: u32,
 }
 
 impl ElectionTimer {
-    /// One tick; true when the timeout is over.
+    /// Advances the timer by one tick, and returns whether it has expired.
     pub(super) fn tick(&mut self) -> bool {
         self.elapsed = self.elapsed.saturating_add(1);
         self.fast_retry_ticks = self.fast_retry_ticks.saturating_sub(1);

@@ -1,4 +1,4 @@
-//! What a node says of itself to people and tools.
+//! Read-only accessors for the state of a node.
 
 use std::fmt;
 
@@ -12,17 +12,17 @@ use super::role::{ElectionTimer, Role};
 use super::snapshot::StateMachineStatus;
 use super::types::{Index, Member, NodeId, Position, Term};
 
-/// The role of a node, without what belongs to it.
+/// The role of a node, without the state of that role.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum RoleName {
-    /// Follows, or waits for, a leader.
+    /// Follows a leader, or waits for one.
     Follower,
-    /// Asks whether it would be elected.
+    /// Collects pre-votes.
     PreCandidate,
-    /// Asks to be elected.
+    /// Collects votes.
     Candidate,
-    /// Leads.
+    /// Accepts proposals and replicates them.
     Leader,
 }
 
@@ -37,10 +37,10 @@ impl fmt::Display for RoleName {
     }
 }
 
-/// A node at one moment.
+/// The state of a node at one point in time.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Status {
-    /// The node.
+    /// The name of the node.
     pub id: NodeId,
     /// Its role.
     pub role: RoleName,
@@ -50,42 +50,42 @@ pub struct Status {
     pub leader: Option<NodeId>,
     /// The last leader that it followed in any term, and that term.
     pub last_leader: Option<(NodeId, Term)>,
-    /// Whom it voted for in its term.
+    /// The candidate that it voted for in its term.
     pub vote: Option<NodeId>,
-    /// Everything up to here is committed.
+    /// The commit index.
     pub commit: Index,
-    /// Everything up to here is applied.
+    /// The last applied index.
     pub applied: Index,
-    /// Everything up to here is on its disk.
+    /// The last index that is durable on its disk.
     pub durable: Index,
-    /// The end of its log.
+    /// The last index of its log.
     pub last: Index,
-    /// How many entries of its log are damaged on its disk.
+    /// The number of corrupt entries in its log.
     pub damaged: u64,
-    /// The position before its log: what is gone from it.
+    /// The last index that compaction has removed from its log.
     pub compacted: Index,
     /// The last entry that its newest snapshot covers.
     pub snapshot: Index,
     /// The size of that snapshot's file.
     pub snapshot_bytes: u64,
-    /// Whether its state machine has the state before its log.
+    /// Whether its state machine has the state that precedes its log.
     pub state_machine: StateMachineStatus,
-    /// Why it would not campaign without a leader.
+    /// The condition that prevents it from campaigning, if any.
     pub campaign_blocker: Option<CampaignBlocker>,
-    /// A leader's view of the others.
+    /// On a leader, the replication progress of the other members.
     pub followers: Vec<FollowerStatus>,
 }
 
-/// What a leader knows of a follower.
+/// The replication progress of one follower.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct FollowerStatus {
     /// The follower.
     pub member: Member,
-    /// Durable there and equal to the leader's log up to here.
+    /// The last index up to which the follower's log is durable and matches the leader's.
     pub matched: Index,
     /// The next entry to send.
     pub next: Index,
-    /// How it is sent entries.
+    /// The replication mode.
     pub state: ProgressState,
 }
 
@@ -96,7 +96,7 @@ impl Node {
         self.config.me
     }
 
-    /// The role, without what belongs to it.
+    /// The current role.
     #[must_use]
     pub fn role(&self) -> RoleName {
         match &self.role {
@@ -113,7 +113,7 @@ impl Node {
         self.hard_state.term
     }
 
-    /// The latest term that is on the disk. No message of a later one has left.
+    /// The latest durable term. This node has sent no message of a later term.
     #[must_use]
     pub fn durable_term(&self) -> Term {
         self.durability.durable_term()
@@ -151,19 +151,19 @@ impl Node {
         self.commit
     }
 
-    /// Everything up to here was applied by the state machine.
+    /// The last index that the state machine has applied.
     #[must_use]
     pub fn applied(&self) -> Index {
         self.applied
     }
 
-    /// The members of the cluster, as far as this node's log says.
+    /// The latest configuration in this node's log, whether or not it is committed (4.1).
     #[must_use]
     pub fn configuration(&self) -> &Configuration {
         self.membership.current()
     }
 
-    /// Where that configuration stands in the log; it may be truncated until it is committed.
+    /// The index of the latest configuration. The entry may be truncated until it is committed.
     #[must_use]
     pub fn configuration_index(&self) -> Index {
         self.membership.index()
@@ -175,14 +175,14 @@ impl Node {
         self.config.heartbeat_ticks
     }
 
-    /// Whether an append was handed out and is not complete.
+    /// Whether an append has been handed to the disk and has not completed.
     #[must_use]
     pub fn is_writing(&self) -> bool {
         self.durability.is_writing()
     }
 
-    /// Ticks until the passing of time alone makes this node do something; its owner may sleep so
-    /// long if nothing comes.
+    /// The number of ticks until the next timer expires. The caller may sleep this long if there is
+    /// no other input.
     #[must_use]
     pub fn ticks_until_due(&self) -> u32 {
         let until = |timer: &ElectionTimer| timer.timeout.saturating_sub(timer.elapsed);
@@ -217,49 +217,50 @@ impl Node {
         Some((timer.elapsed, timer.timeout))
     }
 
-    /// The end of the log.
+    /// The last position of the log.
     #[must_use]
     pub fn last(&self) -> Position {
         self.log.last()
     }
 
-    /// The position before the log: what is gone from it.
+    /// The position before the first entry of the log. Entries up to it have been compacted.
     #[must_use]
     pub fn log_start(&self) -> Position {
         self.log.start()
     }
 
-    /// The term of the entry at `index`; also of the position before the log. `None` outside it.
+    /// The term of the entry at `index`, or `None` if the index is outside the log. The term of
+    /// [`log_start`](Self::log_start) is also available.
     #[must_use]
     pub fn term_at(&self, index: Index) -> Option<Term> {
         self.log.term(index)
     }
 
-    /// Everything up to here is on its disk.
+    /// The last index that is durable on this server's disk.
     #[must_use]
     pub fn durable(&self) -> Index {
         self.durability.durable()
     }
 
-    /// Whom it voted for in its term.
+    /// The candidate that this server voted for in the current term.
     #[must_use]
     pub fn vote(&self) -> Option<Member> {
         self.hard_state.vote
     }
 
-    /// How many entries of its log are damaged on its disk.
+    /// The number of corrupt entries in the log.
     #[must_use]
     pub fn damaged(&self) -> u64 {
         self.repair.count()
     }
 
-    /// The first entry of its log that is damaged on its disk.
+    /// The index of the first corrupt entry in the log.
     #[must_use]
     pub fn first_damaged(&self) -> Option<Index> {
         self.repair.corrupt().next().map(|corrupt| corrupt.position.index)
     }
 
-    /// What it knows of the others, if it leads.
+    /// The replication progress of the other members. It is empty unless this node is the leader.
     pub fn followers(&self) -> impl Iterator<Item = FollowerStatus> + '_ {
         let follower = |(member, progress): (&Member, &Progress)| FollowerStatus {
             member: *member,
@@ -294,7 +295,7 @@ impl Node {
             })
     }
 
-    /// The node at this moment.
+    /// Returns the current status of the node.
     #[must_use]
     pub fn status(&self) -> Status {
         Status {

@@ -1,13 +1,13 @@
-//! The words of the protocol as types, so that a term is never compared with an index, and a server
-//! never taken for an earlier incarnation of itself.
+//! The basic types of the protocol. Distinct types keep a term from being compared with an index,
+//! and a server from being confused with an earlier incarnation of itself.
 
 use std::fmt;
 
 use bytes::Bytes;
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 
-/// Terms and indexes above this are never adopted: no correct server sends them (2^62, so that sums
-/// of two never overflow).
+/// The largest term or index that a node accepts in a message. No correct server reaches 2^62, and
+/// the sum of two such values cannot overflow.
 pub const COUNTER_MAX: u64 = 1 << 62;
 
 macro_rules! counter {
@@ -18,13 +18,13 @@ macro_rules! counter {
         pub struct $name(pub u64);
 
         impl $name {
-            /// The one after this.
+            /// Returns the next value.
             #[must_use]
             pub fn next(self) -> Self {
                 Self(self.0 + 1)
             }
 
-            /// The one before this; zero stays zero.
+            /// Returns the previous value, saturating at zero.
             #[must_use]
             pub fn previous(self) -> Self {
                 Self(self.0.saturating_sub(1))
@@ -44,37 +44,37 @@ counter! {
     Term
 }
 counter! {
-    /// A place in the log. The first entry has index 1; zero is before it.
+    /// The index of a log entry. The first entry has index 1, and zero denotes the point before it.
     Index
 }
 counter! {
-    /// A random number that is drawn when a server's directory is made. A server whose directory
-    /// was wiped has another, and is therefore another member.
+    /// A random number that identifies a data directory. A server whose directory was wiped gets a
+    /// new incarnation, and is therefore a different member.
     Incarnation
 }
 counter! {
-    /// Counts the starts of a server on one directory.
+    /// The number of times that a server has started on its data directory.
     Boot
 }
 counter! {
-    /// Names one append that was handed to the disk. Tickets complete in order.
+    /// Identifies an append that was handed to the disk. Tickets complete in order.
     Ticket
 }
 counter! {
-    /// Names one read of one server; chosen by its caller, who may use it again once that has
-    /// ended.
+    /// Identifies a read on one server. The caller chooses it, and may reuse it once the read has
+    /// completed.
     ReadId
 }
 counter! {
-    /// Names one request for entries that are no longer in memory.
+    /// Identifies a request to read entries that are no longer in memory.
     FetchId
 }
 
-/// A server's name, as the configuration file gives it: 1 to 32 bytes of ASCII letters, digits,
-/// `-`, `_` and `.`. Held in place so that it is copied, compared and sent without an allocation.
+/// A server's name, as given in the configuration file: 1 to 32 ASCII letters, digits, `-`, `_` or
+/// `.`. It is stored inline, so copying it does not allocate.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct NodeId {
-    /// The name, padded with zeros, which no name contains.
+    /// The name, padded with zero bytes, which cannot occur in a name.
     bytes: [u8; NodeId::BYTES_MAX],
 }
 
@@ -93,10 +93,10 @@ impl NodeId {
     /// The longest name, in bytes.
     pub const BYTES_MAX: usize = 32;
 
-    /// Checks a name.
+    /// Validates `name` and converts it to an ID.
     ///
     /// # Errors
-    /// The name is empty, too long, or has a character that a name cannot have.
+    /// Returns an error if the name is empty, is too long, or contains an invalid character.
     pub fn new(name: &str) -> Result<Self, InvalidNodeId> {
         let invalid = || InvalidNodeId { name: name.chars().take(64).collect() };
         let valid = |byte: u8| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte);
@@ -150,9 +150,9 @@ impl<'de> Deserialize<'de> for NodeId {
     }
 }
 
-/// Who votes and who acknowledges: a server *and* the incarnation of its directory. A server that
-/// lost its disk has forgotten its votes and acknowledgements, so it must not count as the same
-/// member.
+/// The identity under which a server votes and acknowledges entries: its name and the incarnation
+/// of its data directory. A server that has lost its disk has also lost its votes and acknowledged
+/// entries, so it must not count as the same member (3.8).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Member {
     /// The server's name.
@@ -167,8 +167,8 @@ impl fmt::Display for Member {
     }
 }
 
-/// A place in the log together with the term of the entry there. Two logs that hold the same
-/// position are identical up to it (log matching, 3.5).
+/// An index and a term, which together identify one entry. Two logs that contain the same position
+/// are identical up to that position (log matching, 3.5).
 #[derive(
     Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
 )]
@@ -180,8 +180,8 @@ pub struct Position {
 }
 
 impl Position {
-    /// Whether a log that ends here is at least as up to date as one that ends at `other`: the
-    /// later last term wins, and only between equal terms the longer log (3.6.1).
+    /// Whether a log that ends at `self` is at least as up to date as one that ends at `other`. The
+    /// last terms are compared first, and the lengths only if those terms are equal (3.6.1).
     #[must_use]
     pub fn is_up_to_date_with(self, other: Position) -> bool {
         (self.term, self.index) >= (other.term, other.index)
@@ -194,22 +194,23 @@ impl fmt::Display for Position {
     }
 }
 
-/// Names a snapshot. Two files of the same name have the same bytes, so that a transfer may go on
-/// where an earlier one, perhaps from another server, was cut off.
+/// Identifies a snapshot. Two files with the same ID have the same content, so an interrupted
+/// transfer can be resumed, even from another server.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct SnapshotId {
     /// The last entry that it covers.
     pub position: Position,
     /// The size of its file.
     pub bytes: u64,
-    /// A hash of what it says.
+    /// A hash of its content.
     pub hash: [u8; 16],
 }
 
-/// What an entry is for.
+/// The type of a log entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum EntryKind {
-    /// Appended by a new leader, so that it can commit what earlier leaders left (3.6.2, 6.4).
+    /// The no-op entry that a new leader appends. Committing it also commits the entries of earlier
+    /// terms (3.6.2, 6.4).
     Empty,
     /// A command for the state machine.
     Command,
@@ -223,7 +224,7 @@ pub enum EntryKind {
 /// and ignores a message with an entry that does not match.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Payload {
-    /// The bytes; shared, never copied, by the log, every follower and the state machine.
+    /// The bytes, which the log, outgoing messages and the state machine share without copying.
     pub bytes: Bytes,
     /// CRC-32 of the bytes.
     pub checksum: u32,
@@ -248,39 +249,39 @@ impl Payload {
 /// One entry of the log. Cloning it copies no payload.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Entry {
-    /// Its place.
+    /// The index of the entry.
     pub index: Index,
-    /// The term of the leader that made it.
+    /// The term of the leader that created the entry.
     pub term: Term,
-    /// What it is for.
+    /// The type of the entry.
     pub kind: EntryKind,
-    /// What it says.
+    /// The content of the entry.
     pub payload: Payload,
 }
 
 impl Entry {
-    /// Bytes that every entry is counted with beyond its payload, in all limits.
+    /// The fixed overhead that is added to the payload size of each entry in all size limits.
     pub const OVERHEAD_BYTES: u64 = 32;
 
-    /// Where it stands.
+    /// The index and term of the entry.
     #[must_use]
     pub fn position(&self) -> Position {
         Position { index: self.index, term: self.term }
     }
 
-    /// What it counts for in every limit: its payload and a fixed overhead.
+    /// The size of the entry in all size limits: its payload plus a fixed overhead.
     #[must_use]
     pub fn bytes(&self) -> u64 {
         self.payload.bytes.len() as u64 + Self::OVERHEAD_BYTES
     }
 }
 
-/// What is known of an entry whose payload is damaged on the own disk.
+/// The metadata of an entry whose payload is corrupt on this server's disk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct CorruptEntry {
-    /// Where it stands.
+    /// The index and term of the entry.
     pub position: Position,
-    /// What it was for.
+    /// The type of the entry.
     pub kind: EntryKind,
     /// The length of its payload.
     pub bytes: u64,
@@ -288,12 +289,14 @@ pub struct CorruptEntry {
     pub checksum: u32,
 }
 
-/// Term and vote, which a server must remember over a restart (3.4). Written as one record.
+/// The term and vote, which must survive a restart so that a server cannot vote twice in one term
+/// (3.8). They are written as one record.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub struct HardState {
     /// The latest term this server has seen.
     pub term: Term,
-    /// Whom it voted for in that term. Once set it changes only when the term grows.
+    /// The candidate that received this server's vote in that term. Once set, it changes only when
+    /// the term increases.
     pub vote: Option<Member>,
 }
 

@@ -1,29 +1,29 @@
-//! Which messages are let in. Anything may come from the network; what no correct server sends is
-//! ignored here, with its reason, so that the protocol behind this door need not doubt what it is
-//! given.
+//! Validation of incoming messages. A malformed or misaddressed message is dropped here with a
+//! reason, so the protocol code can assume that messages are well formed.
 //!
-//! Whether the own configuration lists the sender is not asked: a server that was away must follow
-//! a leader, and may have to vote for a candidate, that it has not heard of yet (dissertation 4.1).
-//! Who is not listed counts nowhere, and that is enough.
+//! The sender does not have to be in this server's configuration. That configuration may be out of
+//! date, so the server must accept appends from an unknown leader, and may have to vote for an
+//! unknown candidate (dissertation 4.1). This is safe because a server that is not a voter counts
+//! toward no quorum.
 
 use super::Node;
 use super::disk::POSITIONS_MAX;
 use super::message::{Envelope, Message};
 use super::types::{COUNTER_MAX, Entry, Index, Member, Position, Term};
 
-/// How far beyond its own a server believes a term to be.
+/// The maximum amount by which the term of a message may exceed the current term.
 const TERM_LEAP_MAX: u64 = 1 << 32;
 
 impl Node {
-    /// Whether a correct server could have sent this here.
+    /// Checks that a correct server could have sent this message to this server.
     pub(super) fn validate(&self, envelope: &Envelope) -> Result<(), &'static str> {
         check_envelope(envelope, self.config.me)?;
         self.check_leap(envelope.term)?;
         self.check_sizes(&envelope.message)
     }
 
-    /// A term far beyond the own one was not reached by elections. Adopting it would leave nowhere
-    /// to go.
+    /// Rejects a term that is too far ahead to be the result of elections. Terms never decrease, so
+    /// adopting it could use up the range of terms permanently.
     fn check_leap(&self, term: Term) -> Result<(), &'static str> {
         if term.0 > self.hard_state.term.0.saturating_add(TERM_LEAP_MAX) {
             return Err("its term is implausibly far ahead of this server's term");
@@ -31,8 +31,8 @@ impl Node {
         Ok(())
     }
 
-    /// An entry that the own log cannot take, since this server was set up with less room for one
-    /// than its leader.
+    /// Rejects an oversized repair request, and an entry that is too large for this server's log.
+    /// The latter occurs if the leader is configured with a higher limit.
     fn check_sizes(&self, message: &Message) -> Result<(), &'static str> {
         let too_large =
             |entry: &Entry| entry.payload.bytes.len() as u64 > self.config.command_bytes_max;
@@ -51,7 +51,7 @@ impl Node {
     }
 }
 
-/// Whether a correct server could have sent this to `me`.
+/// Performs the checks that need no state except the identity of the receiver, `me`.
 fn check_envelope(envelope: &Envelope, me: Member) -> Result<(), &'static str> {
     let Envelope { from, to, term, message } = envelope;
     if *to != me {
@@ -111,8 +111,8 @@ fn highest_of(positions: &[Position]) -> Index {
     positions.iter().map(|position| position.index).max().unwrap_or_default()
 }
 
-/// Entries follow each other and the position before them, and none is of a later term than
-/// their sender's.
+/// Checks that the entries follow `previous` without gaps, that their terms never decrease, and
+/// that no term is later than the sender's.
 fn check_entries(previous: Position, entries: &[Entry], term: Term) -> Result<(), &'static str> {
     let mut last = previous;
     for entry in entries {
