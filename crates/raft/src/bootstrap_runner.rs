@@ -1,6 +1,6 @@
-//! The way of one server from an empty directory into a cluster: what [`Bootstrap`] says is to be
-//! done, made durable in its [`DataDir`] before anybody is told. It goes on where a crash has
-//! interrupted it.
+//! Takes one server from an empty data directory into a cluster. The runner executes the steps that
+//! [`Bootstrap`] decides, and makes each one durable in the [`DataDir`] before any peer learns of
+//! it. After a crash, it resumes from the stage that the directory records.
 
 use crate::bootstrap::{
     Bootstrap, BootstrapStatus, ClusterId, InitialCluster, NextStep, Presence, Progress,
@@ -8,30 +8,30 @@ use crate::bootstrap::{
 use crate::node::{Member, Message, NodeId};
 use crate::storage::{DataDir, DataDirError, LogOptions, Stage};
 
-/// A server that belongs to no cluster yet, and its directory.
+/// A server that belongs to no cluster yet, with its data directory.
 #[derive(Debug)]
 pub struct BootstrapRunner {
     bootstrap: Bootstrap,
     data_dir: DataDir,
-    /// Members that know this server have had time to dial it.
+    /// Whether members of an existing cluster that lists this server have had time to dial it.
     discovery_is_over: bool,
 }
 
 impl BootstrapRunner {
-    /// The server that `bootstrap` was made for, with its directory.
+    /// Creates a runner for the server that `bootstrap` describes, with its data directory.
     #[must_use]
     pub fn new(bootstrap: Bootstrap, data_dir: DataDir) -> Self {
         Self { bootstrap, data_dir, discovery_is_over: false }
     }
 
-    /// Takes the next step; to be called again until it waits, listens, or has entered.
+    /// Takes the next step. Call it again until the server has to wait or has become a member.
     ///
     /// # Errors
     /// The disk failed.
     pub fn advance(&mut self, options: &LogOptions) -> Result<Progress, DataDirError> {
         match self.data_dir.identity().stage {
             Stage::Member { .. } => return Ok(Progress::Ready),
-            // A crash interrupted the making of its log.
+            // A crash interrupted the creation of the log, so that step is repeated.
             Stage::Joined(_) => {
                 if let Some(initial_cluster) = self.data_dir.initial_cluster().cloned() {
                     self.data_dir.join(initial_cluster, options)?;
@@ -45,8 +45,9 @@ impl BootstrapRunner {
             self.bootstrap.agreed = None;
         }
         match self.bootstrap.step() {
-            // This server, and all of those that are to found a cluster with it, may be ones that
-            // have lost their disks, while others of their cluster live on that no file lists.
+            // All listed servers may have lost their disks while unlisted members of their cluster
+            // still run. Those members get time to dial this server, so that it does not bootstrap
+            // a second cluster.
             NextStep::Agree(_) | NextStep::Create(_) if !self.discovery_is_over => {
                 Ok(Progress::Discovering)
             }
@@ -63,12 +64,12 @@ impl BootstrapRunner {
         }
     }
 
-    /// Members that know this server have had time to dial it.
+    /// Ends the period in which members of an existing cluster are expected to dial this server.
     pub fn end_discovery(&mut self) {
         self.discovery_is_over = true;
     }
 
-    /// Whether servers that know this one have had time to say so.
+    /// Whether [`end_discovery`](Self::end_discovery) was called.
     #[must_use]
     pub fn discovery_is_over(&self) -> bool {
         self.discovery_is_over
@@ -79,14 +80,14 @@ impl BootstrapRunner {
         self.bootstrap.set_presence(id, presence);
     }
 
-    /// Another server said this of itself.
+    /// Records the status that another server has sent.
     pub fn record_status(&mut self, from: Member, bootstrap_status: BootstrapStatus) {
         self.bootstrap.record_status(from, bootstrap_status);
     }
 
-    /// A message of Raft came that is addressed to this very server, from one of that cluster. A
-    /// part of a log makes it a member: the sender's configuration lists it. Returns the initial
-    /// cluster of the cluster that it belongs to from now on, if it does.
+    /// Handles a Raft message from a server of `cluster` that is addressed to this incarnation. An
+    /// append or a snapshot offer shows that the sender's configuration lists this server, which
+    /// therefore joins. Returns the initial cluster if the server has joined.
     ///
     /// # Errors
     /// The disk failed.
@@ -105,30 +106,30 @@ impl BootstrapRunner {
         Ok(Some(initial_cluster))
     }
 
-    /// What this server says of itself.
+    /// The status that this server sends to others.
     #[must_use]
     pub fn bootstrap_status(&self) -> BootstrapStatus {
         self.bootstrap.bootstrap_status()
     }
 
-    /// What is to be done next.
+    /// The next step of the bootstrap.
     #[must_use]
     pub fn step(&self) -> NextStep {
         self.bootstrap.step()
     }
 
-    /// Its directory.
+    /// The data directory.
     #[must_use]
     pub fn data_dir(&self) -> &DataDir {
         &self.data_dir
     }
 
-    /// Its directory, to note in it what is known of others.
+    /// The data directory, for recording information about peers.
     pub fn data_dir_mut(&mut self) -> &mut DataDir {
         &mut self.data_dir
     }
 
-    /// Its directory, of a server that has entered.
+    /// Returns the data directory, once the server has become a member.
     #[must_use]
     pub fn into_data_dir(self) -> DataDir {
         self.data_dir

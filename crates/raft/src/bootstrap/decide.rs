@@ -1,5 +1,5 @@
-//! What a server without a cluster does next, given the statuses that it received: wait, agree,
-//! create the cluster, or ask to join one.
+//! Decides the next step of a server without a cluster from the statuses that it has received:
+//! wait, agree, create the cluster, or request to join an existing one.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -7,56 +7,56 @@ use super::majority::Majority;
 use super::{BootstrapStatus, ClusterId, ClusterInfo, InitialCluster, ServerAddr};
 use crate::node::{Configuration, ConfigurationError, Member, NodeId, Voter};
 
-/// What to do next.
+/// The next step of a server that belongs to no cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum NextStep {
-    /// Wait until these have answered, or agreed.
+    /// Wait until these servers have responded or agreed.
     WaitForPeers(Vec<NodeId>),
-    /// Make durable that this server agrees to this, then say so.
+    /// Durably record the agreement to this cluster, and only then announce it.
     Agree(InitialCluster),
     /// Write the log's first entry.
     Create(InitialCluster),
-    /// Wait until a member of a founded cluster answers.
+    /// Wait until a member of an existing cluster responds.
     FindCluster,
-    /// Announce itself to the members of a cluster until they take it in.
+    /// Announce this server to the members of a cluster until they add it.
     RequestJoin(ClusterToJoin),
-    /// It cannot go on without a person.
+    /// The server cannot proceed without an operator.
     Blocked(BootstrapError),
 }
 
-/// A cluster that may take this server in.
+/// An existing cluster that this server requests to join.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ClusterToJoin {
-    /// Which one.
+    /// The ID of the cluster.
     pub cluster: ClusterId,
-    /// Its name.
+    /// The name of the cluster.
     pub name: String,
-    /// The server that wants in.
+    /// The joining server.
     pub me: ServerAddr,
-    /// What the cluster knows of it.
+    /// How the cluster's configuration lists the joining server.
     pub known_as: KnownAs,
-    /// The members, to whom it announces itself.
+    /// The members to which the server announces itself.
     pub members: Vec<ServerAddr>,
 }
 
-/// What a cluster knows of a server that is not in it.
+/// How a cluster's configuration lists a server that has not joined it yet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum KnownAs {
-    /// Nothing.
+    /// The configuration does not list the server.
     NotListed,
-    /// It lists a server of that name that has another directory.
+    /// The configuration lists the server's ID with another incarnation.
     OtherIncarnation,
-    /// It lists this very server, and will send it the log.
+    /// The configuration lists this incarnation, so the leader will send it the log.
     Member,
 }
 
-/// Why a server cannot take part in founding its cluster.
+/// Why a server cannot take part in bootstrapping its cluster.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum BootstrapError {
-    /// The servers of the file cannot be the members of a cluster.
+    /// The listed servers do not form a valid configuration.
     #[error("cannot bootstrap a cluster from this server list: {0}")]
     InvalidMembers(ConfigurationError),
-    /// The other server's file differs.
+    /// Another server has a different server list or cluster name.
     #[error(
         "{peer} has a different server list or cluster name; start all servers with the same \
          configuration"
@@ -65,7 +65,7 @@ pub enum BootstrapError {
         /// The other server.
         peer: NodeId,
     },
-    /// The founded cluster has another name.
+    /// The existing cluster has a different name.
     #[error(
         "{peer} belongs to cluster {found:?}, but this server's configuration names {wanted:?}; \
          start this server with the configuration of its own cluster"
@@ -73,12 +73,12 @@ pub enum BootstrapError {
     ClusterNameDiffers {
         /// The other server.
         peer: NodeId,
-        /// Its cluster.
+        /// The name of the other server's cluster.
         found: String,
-        /// Ours.
+        /// The name that this server is configured with.
         wanted: String,
     },
-    /// Its directory is from before it agreed.
+    /// This server's data directory is a copy from before its agreement.
     #[error(
         "the data directory of {me} is an older copy: the cluster of {peer} was bootstrapped with \
          it, but it has no record of that, so the votes and entries that {me} has stored since \
@@ -91,7 +91,7 @@ pub enum BootstrapError {
         /// This server.
         me: NodeId,
     },
-    /// A server changed its incarnation after pairs were agreed on.
+    /// A server changed its incarnation after an agreement had named the old one.
     #[error(
         "{wiped} lost its data directory during bootstrap. {me} has stored no data yet: remove \
          its data directory and restart it. Do the same on every other server that reports this \
@@ -99,35 +99,35 @@ pub enum BootstrapError {
          add the other servers to its cluster"
     )]
     PeerWiped {
-        /// The server that did.
+        /// The server that lost its data directory.
         wiped: NodeId,
         /// This server.
         me: NodeId,
     },
 }
 
-/// How a server comes into a cluster.
+/// How a server becomes a member of a cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Mode {
-    /// It founds one together with the servers of its file, unless that exists already.
+    /// It bootstraps a cluster with the listed servers, unless that cluster already exists.
     Create,
-    /// It only joins one that exists.
+    /// It only joins an existing cluster.
     Join,
 }
 
-/// Servers outside the file whose word is remembered.
+/// The maximum number of unlisted servers whose status is recorded.
 pub(super) const UNKNOWN_PEERS_MAX: usize = 16;
 
 /// A server that belongs to no cluster yet.
 #[derive(Clone, Debug)]
 pub struct Bootstrap {
     pub(super) me: Member,
-    /// Where this server listens.
+    /// The address of this server.
     pub(super) address: String,
     mode: Mode,
-    /// The name of its cluster, if somebody has told.
+    /// The name of the cluster, if one is configured.
     pub(super) name: Option<String>,
-    /// All servers of the file, this one too, sorted.
+    /// All servers in the configuration file, including this one, sorted.
     pub(super) initial_servers: Vec<ServerAddr>,
     pub(crate) agreed: Option<InitialCluster>,
     pub(super) peer_statuses: BTreeMap<NodeId, (Member, BootstrapStatus)>,
@@ -136,8 +136,8 @@ pub struct Bootstrap {
 }
 
 impl Bootstrap {
-    /// A server of a configuration file, whose disk says that it has agreed to `agreed`, if to
-    /// anything.
+    /// A server that bootstraps a cluster with `initial_servers`. `agreed` is the agreement that
+    /// its data directory records, if any.
     #[must_use]
     pub fn new(
         me: Member,
@@ -161,15 +161,16 @@ impl Bootstrap {
         }
     }
 
-    /// The same server, where the cluster of its file is known to exist: it founds none, and waits
-    /// until it hears of that one.
+    /// Declares that the cluster already exists. The server then never creates one, and waits until
+    /// a member responds.
     #[must_use]
     pub fn of_existing_cluster(mut self) -> Self {
         self.mode = Mode::Join;
         self
     }
 
-    /// A server that founds nothing: it joins the cluster of that name, or whichever it is told of.
+    /// A server that only joins an existing cluster: the one called `name`, or, without a name, any
+    /// cluster that it learns of.
     #[must_use]
     pub fn joining(
         me: Member,
@@ -190,7 +191,7 @@ impl Bootstrap {
         }
     }
 
-    /// What this server says of itself.
+    /// The status that this server sends to others.
     #[must_use]
     pub fn bootstrap_status(&self) -> BootstrapStatus {
         if let NextStep::FindCluster | NextStep::RequestJoin(_) = self.step() {
@@ -205,9 +206,9 @@ impl Bootstrap {
         }
     }
 
-    /// Another server said this of itself. The latest word counts. Of servers that the file does
-    /// not list only those are remembered that have a cluster, and only some of them: who they are
-    /// nobody knows, and each takes memory.
+    /// Records the status that another server has sent, in place of its previous one. The status of
+    /// an unlisted server is recorded only if it reports a cluster. The number of such servers is
+    /// limited, because any peer could otherwise make this server use unbounded memory.
     pub fn record_status(&mut self, from: Member, bootstrap_status: BootstrapStatus) {
         let is_initial_server =
             |id: NodeId| self.initial_servers.iter().any(|server| server.id == id);
@@ -219,8 +220,8 @@ impl Bootstrap {
                 return;
             }
         }
-        // A directory that is empty does not unsay what another one of the same name has said: that
-        // there is a cluster, beside which there must be no second.
+        // A server that reported a cluster and returns with an empty directory must not erase that
+        // report. The cluster may still exist, and this server must not create a second one.
         let unsays = |(known, said): &(Member, BootstrapStatus)| {
             *known != from && matches!(said, BootstrapStatus::Member(_))
         };
@@ -231,12 +232,12 @@ impl Bootstrap {
         }
     }
 
-    /// This server's agreement is durable.
+    /// Records that this server's agreement is durable.
     pub fn on_agreed(&mut self, initial_cluster: InitialCluster) {
         self.agreed = Some(initial_cluster);
     }
 
-    /// What to do now.
+    /// Decides the next step. An existing cluster always takes precedence over creating one.
     #[must_use]
     pub fn step(&self) -> NextStep {
         if let Some((peer, existing_cluster)) = self.existing_cluster() {
@@ -255,8 +256,9 @@ impl Bootstrap {
         }
     }
 
-    /// The existing cluster, as the member describes it that knows most of this server. Members may
-    /// lag behind each other, but they do not disagree about what their cluster was founded with.
+    /// The existing cluster, as reported by the member whose configuration best matches this server
+    /// (see [`KnownAs`]). Members may have different configurations, but they all have the same
+    /// initial cluster.
     pub(super) fn existing_cluster(&self) -> Option<(NodeId, &ClusterInfo)> {
         let heard = self.peer_statuses.iter().filter_map(|(peer, (_, bootstrap_status))| {
             match bootstrap_status {
@@ -301,12 +303,13 @@ impl Bootstrap {
         let lists = self.member_lists(initial_cluster);
         let known_as = lists.iter().map(|members| self.known_as_in(members)).max();
         let known_as = known_as.unwrap_or(KnownAs::NotListed);
-        // That the cluster is founded with this very incarnation proves that it agreed. A directory
-        // that does not know of it is older than that, and its server may have voted since.
+        // If the initial cluster lists this incarnation, this server has agreed to it. A directory
+        // without that agreement is an older copy, and may lack votes and entries too.
         if initial_cluster.configuration.contains(self.me) && self.agreed.is_none() {
             return NextStep::Blocked(BootstrapError::OutdatedDataDir { peer, me: self.me.id });
         }
-        // If it was removed since, it must be taken in again like anybody else.
+        // An initial member completes the bootstrap, unless it was removed since. In that case it
+        // must be added again like any other server.
         if known_as == KnownAs::Member && initial_cluster.configuration.contains(self.me) {
             return NextStep::Create(initial_cluster.clone());
         }
@@ -326,9 +329,10 @@ impl Bootstrap {
         })
     }
 
-    /// A member of this cluster has sent this very server a part of its log, so the cluster's
-    /// configuration lists it. Returns what to join, unless that is not known for certain yet or
-    /// is not the cluster that was meant; then the member will send again.
+    /// Returns the cluster to join after a member of `cluster` has sent this incarnation a part of
+    /// its log, which shows that the member's configuration lists it. Returns `None` if no status
+    /// has described that cluster yet, or if it conflicts with this server's cluster name or
+    /// agreement. The member retries in that case.
     #[must_use]
     pub fn cluster_that_added_us(&self, cluster: ClusterId) -> Option<InitialCluster> {
         let mut heard =
@@ -369,7 +373,8 @@ impl Bootstrap {
                     self.check_agreement(*id, initial_cluster)?;
                     *member
                 }
-                // One that only joins founds nothing; it says otherwise once it was started so.
+                // A joining server takes no part in a bootstrap. It sends another status if it is
+                // restarted to bootstrap.
                 Some((_, BootstrapStatus::Joining { .. } | BootstrapStatus::Member(_))) => {
                     missing.push(*id);
                     continue;
@@ -385,7 +390,8 @@ impl Bootstrap {
         Ok(Answers::All(InitialCluster { name, configuration }))
     }
 
-    /// Whether another server's agreement is one that this server can join.
+    /// Checks that another server's agreement has this server's cluster name, server list and
+    /// incarnation.
     fn check_agreement(
         &self,
         peer: NodeId,

@@ -5,8 +5,9 @@
 //! created. So at most one cluster is created, as long as no server loses its directory.
 //!
 //! **Progress.** Servers may see different majorities, and propose different clusters. The voters
-//! of a proposal agree in the order of their IDs, like locks that are always taken in one order.
-//! The proposal that holds the highest server is blocked by no other, so one proposal completes.
+//! of a proposal agree in the order of their IDs, which prevents deadlock in the same way as
+//! acquiring locks in a fixed order. The proposal with the highest agreed server waits for no other
+//! proposal, so one proposal completes.
 
 use std::collections::BTreeMap;
 
@@ -17,15 +18,16 @@ use crate::node::{Configuration, Member, NodeId, Reservation, ReservedRole, Vote
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Presence {
-    /// There is a connection to it.
+    /// This server has a connection to it.
     Connected,
-    /// There is none, but it is too early to go on without it, or it may have data.
+    /// There is no connection, but it is too early to proceed without the server, or it may have
+    /// data.
     Awaited,
     /// Nothing has responded at its address for long enough.
     Absent,
 }
 
-/// What a server needs to know in addition if a majority may bootstrap.
+/// The additional state of a bootstrap by a majority.
 #[derive(Clone, Debug)]
 pub(super) struct Majority {
     /// Recorded in the reservations.
@@ -140,7 +142,8 @@ impl Bootstrap {
         })
     }
 
-    /// Proposes a cluster of the servers that have agreed to nothing, if this is the first of them.
+    /// Proposes a cluster of the connected servers that have not agreed yet, if this server has the
+    /// lowest ID among them.
     fn propose(&self, state: &Majority) -> Result<NextStep, BootstrapError> {
         let (mut voters, mut others, mut is_any_awaited) = (Vec::new(), Vec::new(), false);
         for server in &self.initial_servers {

@@ -1,25 +1,39 @@
-//! How a cluster begins. Servers with empty directories must agree on who they are *before* any of
-//! them votes: a server that lost its disk between two starts would otherwise vote twice.
+//! Cluster bootstrap. Servers with empty data directories must agree on the initial members,
+//! including their incarnations, *before* any of them votes. Otherwise a server that loses its disk
+//! between two starts could vote twice in one term.
 //!
-//! Each server draws an incarnation, makes it durable and sends its [`BootstrapStatus`] to all
-//! servers of the file. When all have answered `New` with the same list, each durably agrees to
-//! exactly these members, once. When all have agreed to the same members, each writes them as the
-//! first entry of its log: this creates the cluster, and their hash is its id. A server that was
-//! away meanwhile finds a member whose initial cluster lists its incarnation, and finishes too.
+//! # Steps
 //!
-//! Two different sets of members can never both create a cluster: each would need the agreement of
-//! every server in it, and a server agrees once in the life of its directory. Servers that have
-//! *all* lost their directories do not know that they had a cluster before. So the server waits
-//! before its first agreement until members that know it have had time to dial it.
+//! 1. Each server draws a random incarnation, makes it durable, and sends its [`BootstrapStatus`]
+//!    to all servers that its configuration file lists.
+//! 2. When all of them have responded with the same list, the server durably agrees to exactly
+//!    these members, and announces its agreement.
+//! 3. When all of them have agreed to the same members, the server writes the members as the first
+//!    entry of its log. This creates the cluster. The hash of the cluster's name and members is its
+//!    ID.
 //!
-//! Optionally, a majority of the list is enough; `majority.rs` describes how.
+//! A server that crashes resumes from its last durable step. If the others have created the cluster
+//! in the meantime, it finds its own incarnation in their initial cluster and completes step 3.
 //!
-//! Later servers join. One with an empty directory that its cluster does not list stays up and
-//! announces its id and incarnation; it neither votes nor campaigns. Once an operator has added it,
-//! the first part of the log that is addressed to that incarnation makes it a member. So does a
-//! server that lost its directory: its earlier votes were those of another incarnation.
+//! # Safety
 //!
-//! All of this is pure: statuses go in, the next step comes out. `decide.rs` decides the step, and
+//! Creating a cluster needs the agreement of all its members, and a data directory agrees only
+//! once. Two different clusters that share a member can therefore never both be created. This does
+//! not protect servers that have *all* lost their directories, because they do not know that they
+//! had a cluster. So before its first agreement, a server gives any remaining members of such a
+//! cluster time to dial it.
+//!
+//! Optionally, a majority of the listed servers is enough; `majority.rs` has that argument.
+//!
+//! # Joining
+//!
+//! A server with an empty directory that the cluster does not list keeps running and announces its
+//! ID and incarnation. It neither votes nor campaigns. After an operator has added it, the first
+//! append or snapshot offer that is addressed to its incarnation makes it a member. A server that
+//! has lost its directory rejoins in the same way, because its earlier votes belong to another
+//! incarnation.
+//!
+//! This module performs no I/O. `decide.rs` computes the next step from the received statuses, and
 //! [`BootstrapRunner`](crate::BootstrapRunner) makes it durable.
 
 mod decide;
@@ -37,22 +51,23 @@ pub use majority::Presence;
 
 use crate::node::{Configuration, Index, Member, Node, NodeId, Voter};
 
-/// How far the bootstrap has come.
+/// The result of one bootstrap step.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Progress {
-    /// It has durably agreed, and should say so to all others.
+    /// The server has durably agreed, and should send its new status to all others.
     Agreed,
-    /// It has founded its cluster with this: its log has its first entry.
+    /// The server has created this cluster and written the first entry of its log.
     Created(InitialCluster),
-    /// It could go on, but members that know it may not have had time to dial it.
+    /// The server could proceed, but members of an existing cluster may not have had time to dial
+    /// it.
     Discovering,
-    /// Nothing can be done before others say more, or a person helps.
+    /// The server must wait for other servers or for an operator.
     Waiting(NextStep),
-    /// It belongs to a cluster, and its directory can be recovered from.
+    /// The server belongs to a cluster, and can start from its data directory.
     Ready,
 }
 
-/// What tells one cluster from every other: a hash of what it was founded with.
+/// The unique ID of a cluster: a hash of its [`InitialCluster`].
 #[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct ClusterId(pub [u8; 16]);
 
@@ -68,16 +83,16 @@ impl fmt::Debug for ClusterId {
     }
 }
 
-/// One server of the configuration file.
+/// A server that the configuration file lists.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct ServerAddr {
-    /// Its name.
+    /// The ID of the server.
     pub id: NodeId,
-    /// Where others reach it, as `host:port`.
+    /// The address at which other servers reach it, as `host:port`.
     pub address: String,
 }
 
-/// What a cluster is founded with.
+/// The name and the members with which a cluster is bootstrapped.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct InitialCluster {
     /// The cluster's name, as the configuration file gives it.
@@ -88,7 +103,7 @@ pub struct InitialCluster {
 }
 
 impl InitialCluster {
-    /// The id of a cluster that is founded with this.
+    /// The ID of the cluster that is bootstrapped from this name and configuration.
     #[must_use]
     pub fn cluster_id(&self) -> ClusterId {
         let mut hash = Hasher::new();
@@ -105,23 +120,23 @@ impl InitialCluster {
     }
 }
 
-/// What a server says of itself to servers that are in no cluster yet, or while it is in none.
+/// The status that servers exchange while at least one of them belongs to no cluster.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum BootstrapStatus {
-    /// It has agreed to nothing and knows this list.
+    /// The server has not agreed to an initial cluster yet.
     New {
-        /// The cluster's name in its file.
+        /// The cluster name in its configuration file.
         name: String,
-        /// The servers in its file, sorted.
+        /// The servers in its configuration file, sorted.
         initial_servers: Vec<ServerAddr>,
     },
-    /// It has durably agreed to found its cluster with this.
+    /// The server has durably agreed to bootstrap this cluster.
     Agreed(InitialCluster),
-    /// Its cluster is founded.
+    /// The server is a member of this cluster.
     Member(ClusterInfo),
-    /// It belongs to no cluster and waits to be taken into one.
+    /// The server belongs to no cluster and waits to be added to one.
     Joining {
-        /// Where others reach it, as `host:port`.
+        /// The address at which other servers reach it, as `host:port`.
         address: String,
     },
 }
@@ -136,12 +151,12 @@ impl BootstrapStatus {
     }
 }
 
-/// A cluster, as one of its servers knows it.
+/// A cluster as reported by one of its members.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ClusterInfo {
-    /// What it was founded with.
+    /// The name and the members with which it was bootstrapped.
     pub initial_cluster: InitialCluster,
-    /// Who belongs to it now.
+    /// The newest configuration that the reporting member has.
     #[serde(with = "encoded")]
     pub members: Configuration,
     /// The index of that configuration, once it is committed.
@@ -149,7 +164,7 @@ pub struct ClusterInfo {
 }
 
 impl ClusterInfo {
-    /// What a member says of its cluster, which was founded with `initial_cluster`.
+    /// The report of `node` about its cluster, which was bootstrapped from `initial_cluster`.
     #[must_use]
     pub fn of_member(node: &Node, initial_cluster: InitialCluster) -> Self {
         let (members, index) = (node.configuration().clone(), node.configuration_index());
@@ -211,7 +226,7 @@ mod founders {
     }
 }
 
-/// A configuration in its own encoding.
+/// Serializes a configuration with [`Configuration::encode`].
 mod encoded {
     use serde::{Deserialize, Deserializer, Serializer, de};
 

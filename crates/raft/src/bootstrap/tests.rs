@@ -1,4 +1,4 @@
-//! Stories of servers that found a cluster, and of those that come later.
+//! Scenarios in which servers bootstrap a cluster or join it later.
 
 use super::decide::UNKNOWN_PEERS_MAX;
 use super::*;
@@ -45,7 +45,7 @@ fn known_as(server: &Bootstrap) -> KnownAs {
     cluster_to_join.known_as
 }
 
-/// Tells everybody everything, and lets everybody that can agree.
+/// Delivers every status to every server, and lets each server agree if it can.
 fn gossip(servers: &mut [Bootstrap]) {
     let said: Vec<_> =
         servers.iter().map(|server| (server.me, server.bootstrap_status())).collect();
@@ -115,7 +115,7 @@ fn a_cluster_of_one_founds_itself_at_once() {
 fn nobody_founds_before_all_have_agreed() {
     let mut servers: Vec<_> = (1..=3).map(|n| founding(n, 10 + n, 3)).collect();
     gossip(&mut servers);
-    // Everybody agreed in that round, but nobody has heard so of the others.
+    // All servers agreed in that round, but none has received the others' agreements yet.
     assert!(servers.iter().all(|server| matches!(server.step(), NextStep::WaitForPeers(_))));
 }
 
@@ -162,8 +162,8 @@ fn a_late_server_adopts_a_founding_only_of_its_very_incarnation() {
     assert_eq!(known_as(&stranger), KnownAs::NotListed);
 }
 
-/// It did agree, or there would be no such cluster: what it does not know of that it does not know
-/// of its votes either.
+/// The cluster exists, so the server has agreed to it. A directory that lacks the agreement also
+/// lacks the server's later votes.
 #[test]
 fn a_founder_that_does_not_know_that_it_agreed_is_no_voter_again() {
     let initial_cluster = charter_of_two();
@@ -345,7 +345,7 @@ fn where_the_cluster_exists_empty_servers_found_none_and_join_it_when_they_hear_
     for server in &servers {
         assert_eq!(server.step(), NextStep::FindCluster, "all of them may only lack their disks");
     }
-    // Nor does one whose file does not say so found anything with them.
+    // A server that is configured to bootstrap does not create a cluster with them either.
     let mut unaware = founding(3, 13, 3);
     servers.iter().for_each(|it| unaware.record_status(it.me, it.bootstrap_status()));
     assert!(matches!(unaware.step(), NextStep::WaitForPeers(_)), "{:?}", unaware.step());

@@ -1,4 +1,4 @@
-//! How the members of a stopped Raft cluster agree on the state with which ours continues it.
+//! How the members of a stopped Raft cluster agree on the state from which a new cluster continues.
 //!
 //! The members of the old cluster are replaced one by one, and each keeps its old log. Until a
 //! member is *fenced* it may return to the old program, so its log can still grow. A fenced member
@@ -31,14 +31,15 @@ use crate::node::majority;
 /// The ID of a member in the old cluster.
 pub type MemberId = u64;
 
-/// One attempt to decide. No two candidates have the same ballot.
+/// One attempt to decide a value. No two candidates have the same ballot.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Ballot {
     round: u64,
     candidate: MemberId,
 }
 
-/// The last entry of an old log. The order is that of Raft's elections.
+/// The position of the last entry of an old log. Positions are ordered by term and then by index,
+/// as in Raft's election restriction (dissertation 3.6.1).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct LogEnd {
     /// Its term.
@@ -101,18 +102,20 @@ impl Quorums {
 
 /// A state that a member proposes.
 pub trait Value {
-    /// Those of the log from which the state was made.
+    /// The quorums of the log from which the state was built.
     fn quorums(&self) -> &Quorums;
 }
 
-/// How much a member knows. An accepted value outranks any log.
+/// How up to date a member is. An accepted value outranks any log. Accepted values are ordered by
+/// ballot, and logs by their last entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Rank {
     accepted: Option<Ballot>,
     log: LogEnd,
 }
 
-/// What a member tells the others, fenced or not. It only guides the choice of a candidate.
+/// The status that a member sends to the others, whether or not it is fenced. It only guides the
+/// choice of a candidate, so safety does not depend on it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Status {
     /// The member.
@@ -121,9 +124,9 @@ pub struct Status {
     promised: Ballot,
 }
 
-/// One member's part in the agreement.
+/// The Paxos acceptor state of one member.
 ///
-/// Invariant: `promised` never falls, and is at least the ballot in `accepted`.
+/// Invariant: `promised` never decreases, and is at least the ballot in `accepted`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Acceptor<V> {
     member: MemberId,
@@ -134,33 +137,34 @@ pub struct Acceptor<V> {
 }
 
 impl<V: Value> Acceptor<V> {
-    /// A member that is not fenced, with the log that it has now.
+    /// The state of a member that is not fenced yet, with its current log.
     #[must_use]
     pub fn new(member: MemberId, log: LogEnd, quorums: Quorums) -> Acceptor<V> {
         Acceptor { member, log, quorums, promised: Ballot::default(), accepted: None }
     }
 
-    /// What to tell the others.
+    /// The status to send to the other members.
     #[must_use]
     pub fn status(&self) -> Status {
         let rank = Rank { accepted: self.accepted.as_ref().map(|it| it.0), log: self.log };
         Status { member: self.member, rank, promised: self.promised }
     }
 
-    /// The value that it has accepted last. As a candidate, it must propose that one.
+    /// The value that this member accepted last. As a candidate it must propose that value, which
+    /// may already be decided.
     #[must_use]
     pub fn accepted(&self) -> Option<&V> {
         self.accepted.as_ref().map(|(_, value)| value)
     }
 
-    /// The quorums of the value that it would propose.
+    /// The quorums of the value that this member would propose.
     #[must_use]
     pub fn quorums(&self) -> &Quorums {
         self.accepted().map_or(&self.quorums, V::quorums)
     }
 
-    /// Starts a ballot if this member has the highest rank among a quorum that responds. It has
-    /// then promised itself that ballot.
+    /// Starts a ballot if the responding members form a quorum and this member has the highest rank
+    /// among them. The member then counts as having promised that ballot.
     pub fn campaign(&mut self, others: &[Status]) -> Option<Campaign> {
         let own = self.status();
         let all = || others.iter().chain([&own]);
@@ -180,7 +184,11 @@ impl<V: Value> Acceptor<V> {
         })
     }
 
-    /// Returns whether it promises to accept nothing below `ballot`.
+    /// Handles phase 1 of Paxos. Returns whether this member promises to accept no ballot below
+    /// `ballot`.
+    ///
+    /// A candidate of lower rank is refused. It proposes only its own value, and may lack a decided
+    /// value or a committed entry that this member has.
     #[must_use]
     pub fn promise(&mut self, ballot: Ballot, candidate: Rank) -> bool {
         let is_granted = ballot > self.promised && candidate >= self.status().rank;
@@ -190,7 +198,8 @@ impl<V: Value> Acceptor<V> {
         is_granted
     }
 
-    /// Returns whether it accepts `value`.
+    /// Handles phase 2 of Paxos. Returns whether this member accepts `value`, which it does unless
+    /// it has promised a higher ballot.
     #[must_use]
     pub fn accept(&mut self, ballot: Ballot, value: V) -> bool {
         let is_accepted = ballot >= self.promised;
@@ -201,7 +210,8 @@ impl<V: Value> Acceptor<V> {
     }
 }
 
-/// A candidate's count of one ballot. It is not durable.
+/// The promises and acceptances that a candidate has received for one ballot. This state is not
+/// durable.
 #[derive(Clone, Debug)]
 pub struct Campaign {
     /// The ballot.
@@ -214,7 +224,7 @@ pub struct Campaign {
 }
 
 impl Campaign {
-    /// A member has promised this ballot.
+    /// Records that a member has promised this ballot.
     pub fn on_promise(&mut self, member: MemberId) {
         self.promised.insert(member);
     }
@@ -225,7 +235,7 @@ impl Campaign {
         self.quorums.is_met_by(&self.promised)
     }
 
-    /// A member, which may be the candidate, has accepted the value in this ballot.
+    /// Records that a member, which may be the candidate, has accepted the value in this ballot.
     pub fn on_accept(&mut self, member: MemberId) {
         self.accepted.insert(member);
     }

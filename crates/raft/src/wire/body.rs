@@ -13,7 +13,8 @@ use crate::node::{
 };
 use crate::replica::SnapshotMessage;
 
-/// The numbers of the variants are part of the protocol: new ones go to the end.
+/// A serialized [`Message`]. The variant numbers are part of the protocol, so new variants must be
+/// added at the end.
 #[derive(Debug, Serialize, Deserialize)]
 pub enum MessageBody<'a> {
     PreVoteRequest {
@@ -98,7 +99,8 @@ pub enum MessageBody<'a> {
     },
 }
 
-/// Entries follow each other, so only the first one's place is told, by `previous`.
+/// An entry without its index. The entries of an append are consecutive, so their indexes follow
+/// from `previous`.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct EntryBody<'a> {
     term: Term,
@@ -108,7 +110,7 @@ pub struct EntryBody<'a> {
     payload: &'a [u8],
 }
 
-/// An entry that stands alone, and so says where.
+/// An entry with its index, for repair responses, whose entries need not be consecutive.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct PlacedEntryBody<'a> {
     index: Index,
@@ -116,7 +118,7 @@ pub struct PlacedEntryBody<'a> {
     entry: EntryBody<'a>,
 }
 
-/// The numbers of the variants are part of the protocol.
+/// A serialized [`SnapshotMessage`]. The variant numbers are part of the protocol.
 #[derive(Debug, Serialize, Deserialize)]
 pub enum SnapshotMessageBody<'a> {
     Fetch {

@@ -1,5 +1,5 @@
-//! Which entries of the log have damaged payloads on this server's disk, and how far each of them
-//! is on its way back. Bookkeeping only: `repair` asks for them.
+//! Tracks the log entries whose payloads are corrupt on this server's disk, and the progress of
+//! their repair. The protocol is in `repair`.
 
 use super::repair_requests::RepairRequests;
 use crate::node::types::{CorruptEntry, Entry, Index, Member, NodeId, Payload, Ticket};
@@ -12,28 +12,28 @@ use std::collections::BTreeMap;
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(in crate::node) struct Repair {
     pub(super) corrupt: BTreeMap<Index, CorruptEntry>,
-    /// Right answers that the next append writes, and who gave them.
+    /// Verified copies that the next append will write, each with the member that supplied it.
     pub(super) found: BTreeMap<Index, (Member, Entry)>,
-    /// What an append writes, and who gave it.
+    /// The entries that are being written, each with its append and the member that supplied it.
     pub(super) writing: BTreeMap<Index, (Ticket, Member)>,
     pub(super) requests: RepairRequests,
     /// Repaired entries that were not reported yet, by the member that sent them.
     pub(super) unreported: BTreeMap<NodeId, u64>,
     /// Ticks since the first entry became corrupt.
     pub(super) ticks: u32,
-    /// A snapshot is wanted that covers this index. No member has the corrupt entries up to there,
-    /// and either the own state holds them or a member's log begins above.
+    /// The index that a snapshot should cover. No member has supplied the corrupt entries up to it,
+    /// and either this server has applied them or a member has compacted them.
     pub(super) snapshot_wanted: Option<Index>,
 }
 
-/// What became of an entry that was offered as a repair.
+/// The result of offering an entry as a repair.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum OfferResult {
-    /// It is the entry that is missing here.
+    /// The entry matches a corrupt entry and will replace it.
     Accepted,
-    /// It has the position of a corrupt entry, and other content.
+    /// The entry has the index of a corrupt entry, but does not match it.
     Mismatch,
-    /// No entry is corrupt there.
+    /// The entry at that index is not corrupt, or a copy was already found.
     NotWanted,
 }
 
@@ -53,7 +53,8 @@ impl Repair {
         self.corrupt.keys().next().map_or(Index(u64::MAX), |first| first.previous())
     }
 
-    /// The first and the last corrupt index. Without any, a range that is part of every log.
+    /// The first and the last corrupt index. If there are none, the range is empty, and so lies
+    /// within every log.
     pub(in crate::node) fn bounds(&self) -> (Index, Index) {
         let first = self.corrupt.keys().next().copied().unwrap_or(Index(u64::MAX));
         (first, self.corrupt.keys().next_back().copied().unwrap_or_default())
@@ -71,18 +72,18 @@ impl Repair {
         self.corrupt.len() as u64
     }
 
-    /// Ticks until time alone makes this do something.
+    /// Ticks until a repair timer may expire, if any entry is corrupt.
     pub(in crate::node) fn ticks_until_due(&self) -> Option<u32> {
         self.is_damaged().then(|| self.requests.ticks_until_due())
     }
 
-    /// The log ends at `index` from here on.
+    /// Drops the entries after `index`, where the log was truncated.
     pub(in crate::node) fn truncate_after(&mut self, index: Index) {
         self.corrupt.retain(|corrupt, _| *corrupt <= index);
         self.forget_others();
     }
 
-    /// The log begins after `index` from here on.
+    /// Drops the entries up to and including `index`, which are no longer in the log.
     pub(in crate::node) fn drop_through(&mut self, index: Index) {
         self.corrupt.retain(|corrupt, _| *corrupt > index);
         self.snapshot_wanted = self.snapshot_wanted.filter(|wanted| *wanted > index);
@@ -99,7 +100,7 @@ impl Repair {
         self.snapshot_wanted
     }
 
-    /// Drops what is no longer in the log.
+    /// Drops the repair state of entries that are no longer listed in `corrupt`.
     fn forget_others(&mut self) {
         let Self { corrupt, found, writing, .. } = self;
         found.retain(|index, _| corrupt.contains_key(index));
@@ -131,7 +132,8 @@ impl Repair {
         OfferResult::Accepted
     }
 
-    /// What the append of `ticket` is to write.
+    /// Takes the copies that were found, and marks them as being written by the append with
+    /// `ticket`.
     pub(super) fn take_found(&mut self, ticket: Ticket) -> Vec<Entry> {
         let found = std::mem::take(&mut self.found);
         let write = |(index, (from, entry))| {
@@ -141,8 +143,8 @@ impl Repair {
         found.into_iter().map(write).collect()
     }
 
-    /// The append of `ticket` is on the disk: what it repaired is corrupt no more. True if there
-    /// was any.
+    /// Marks the entries that the append with `ticket` has written as intact. Returns whether there
+    /// were any.
     pub(super) fn on_written(&mut self, ticket: Ticket) -> bool {
         let before = self.corrupt.len();
         let Self { corrupt, writing, unreported, .. } = self;

@@ -1,5 +1,16 @@
-//! What waits for the disk. A message that depends on a write is kept with that write, and is sent
-//! only when the write is durable.
+//! Holds back messages until the writes that they depend on are durable (dissertation 3.8).
+//!
+//! Votes and acknowledgements are promises that must survive a crash. A server that forgot its vote
+//! could vote twice in one term, and a server that forgot an acknowledged entry could leave a
+//! committed entry on only a minority. The node does not block on the disk, so it orders writes and
+//! messages as follows:
+//!
+//! 1. The node changes its log or hard state in memory, and queues the dependent message.
+//! 2. The next append contains all unwritten changes. It gets a ticket, and the queued messages are
+//!    attached to it.
+//! 3. When the owner reports that ticket as durable, the messages are released.
+//!
+//! A crash before step 3 loses the messages too, so no peer has relied on the lost write.
 
 use std::collections::VecDeque;
 use std::hash::{Hash, Hasher};
@@ -10,40 +21,42 @@ use crate::node::message::{Envelope, Message};
 use crate::node::replication::{Entries, Log};
 use crate::node::types::{HardState, Index, Member, Position, Term, Ticket};
 
+/// Tracks which part of the log and the hard state is durable, and which messages wait for it.
+///
 /// Invariants:
 /// - appends complete strictly in the order of their tickets;
-/// - `durable` never exceeds the last index of the log, nor what any pending append left of it:
-///   it falls to the truncation point when a truncation is *queued*;
-/// - a message leaves only once every append queued before it, and its own, has completed.
+/// - `durable` never exceeds the last index of the log, or the point of a pending truncation: it is
+///   lowered as soon as a truncation is *queued*;
+/// - a message is released only after its own append and all earlier appends have completed.
 #[derive(Clone, Debug)]
 pub(in crate::node) struct Durability {
     next_ticket: Ticket,
-    /// Everything up to this index of the log is on the disk.
+    /// The log is durable up to this index.
     durable: Index,
-    /// The hard state that is on the disk.
+    /// The hard state that is durable.
     durable_state: HardState,
-    /// What was handed to the disk so far, including what it has not completed.
+    /// The last index that was submitted to the disk, including appends that are still in flight.
     handed_out: Index,
     handed_out_state: HardState,
     /// The first entry of the log that the next append must write.
     unwritten_from: Index,
-    /// Replies that rest on the next append.
+    /// Messages that wait for the next append.
     open: Vec<Envelope>,
-    /// Appends that the disk has not completed.
+    /// The appends in flight, oldest first.
     pending: VecDeque<Pending>,
 }
 
 #[derive(Clone, Debug)]
 struct Pending {
     ticket: Ticket,
-    /// The end of the log when it was handed out, lowered by every later truncation.
+    /// The last index of the log when the append was submitted, lowered by every later truncation.
     last: Index,
     state: HardState,
     messages: Vec<Envelope>,
 }
 
 impl Durability {
-    /// Everything that storage returned is durable.
+    /// The state after a restart. Everything that was recovered from storage is durable.
     pub(in crate::node) fn restore(last: Index, state: HardState) -> Self {
         Self {
             next_ticket: Ticket(1),
@@ -57,22 +70,22 @@ impl Durability {
         }
     }
 
-    /// The last index that is on this server's disk.
+    /// The last index that is durable on this server.
     pub(in crate::node) fn durable(&self) -> Index {
         self.durable
     }
 
-    /// Whether this server would come back in this term after a crash.
+    /// Whether this server would restart in `term` after a crash.
     pub(in crate::node) fn is_term_durable(&self, term: Term) -> bool {
         self.durable_state.term == term
     }
 
-    /// The term in which a server that crashed now would come back.
+    /// The term in which this server would restart after a crash.
     pub(in crate::node) fn durable_term(&self) -> Term {
         self.durable_state.term
     }
 
-    /// Takes the messages that wait, if no write is left that they could depend on.
+    /// Takes the queued messages if all changes are durable, so that they have nothing to wait for.
     pub(in crate::node) fn take_released(&mut self, log: &Log, state: HardState) -> Vec<Envelope> {
         if self.pending.is_empty() && !self.has_unwritten(log, state) {
             return std::mem::take(&mut self.open);
@@ -80,14 +93,13 @@ impl Durability {
         Vec::new()
     }
 
-    /// Forgets the messages that wait: this server does not speak any more as the one that they
-    /// are from.
+    /// Drops all waiting messages, because the incarnation that created them is retired.
     pub(in crate::node) fn drop_messages(&mut self) {
         self.open.clear();
         self.pending.iter_mut().for_each(|pending| pending.messages.clear());
     }
 
-    /// Whether an append was handed to the disk and is not complete.
+    /// Whether an append is in flight.
     pub(in crate::node) fn is_writing(&self) -> bool {
         !self.pending.is_empty()
     }
@@ -98,7 +110,8 @@ impl Durability {
             || state != self.handed_out_state
     }
 
-    /// The log was cut to `index`: what was durable above it is no longer part of the log.
+    /// Records that the log was truncated after `index`. Appends in flight are capped too: when
+    /// they complete, the new entries at the truncated indexes are not durable yet.
     pub(in crate::node) fn on_truncated(&mut self, index: Index) {
         self.durable = self.durable.min(index);
         self.unwritten_from = self.unwritten_from.min(index.next());
@@ -107,12 +120,12 @@ impl Durability {
         }
     }
 
-    /// Keeps `envelope` until everything that the node holds at this moment is durable.
+    /// Holds `envelope` until the node's current log and hard state are durable.
     pub(in crate::node) fn send_after_sync(&mut self, envelope: Envelope) {
         add(&mut self.open, envelope);
     }
 
-    /// A snapshot took the place of the log, which now ends at `index`, durably.
+    /// Records that a snapshot has durably replaced the log, which now ends at `index`.
     pub(in crate::node) fn on_reset(&mut self, index: Index) {
         self.durable = index;
         self.handed_out = index;
@@ -122,9 +135,9 @@ impl Durability {
         }
     }
 
-    /// Takes the append that makes room in the log for a snapshot, once nothing of the old log is
-    /// still to be written: what is written before it completes before it. `reset` is where the
-    /// log goes on; without one it stays, and the append only keeps its place in the order.
+    /// Takes the append that prepares the log for a snapshot. It is issued only after all earlier
+    /// changes were submitted, so it completes after them. `reset` is the position from which the
+    /// log restarts. Without one, the log is kept, and the append is only a barrier.
     pub(in crate::node) fn take_install(
         &mut self,
         log: &Log,
@@ -144,10 +157,11 @@ impl Durability {
         Some(Append { ticket, hard_state, reset, truncate_after, entries, repairs })
     }
 
-    /// Takes the next append, if the log or the hard state has anything to write. `log` and `state`
-    /// are the node's present ones. With nothing to write, what was held rests on the last append
-    /// that is under way: however long the disk takes, a leader that repeats its question makes
-    /// nothing grow.
+    /// Takes the next append, if the node's current `log` or `state` has unwritten changes.
+    ///
+    /// Otherwise the queued messages are attached to the last append in flight, where they replace
+    /// the messages that they supersede. A leader's retries therefore use no more memory, however
+    /// long the disk takes.
     pub(in crate::node) fn take_append(&mut self, log: &Log, state: HardState) -> Option<Append> {
         if self.has_unwritten(log, state) {
             return Some(self.begin_append(log, state));
@@ -158,7 +172,7 @@ impl Durability {
         None
     }
 
-    /// Takes the next append, if only for the sake of what its owner adds to it.
+    /// Takes the next append even if it is empty, so that the caller can add repairs to it.
     pub(in crate::node) fn begin_append(&mut self, log: &Log, state: HardState) -> Append {
         let ticket = self.next_ticket;
         self.next_ticket = ticket.next();
@@ -179,10 +193,11 @@ impl Durability {
         Append { ticket, hard_state, reset: None, truncate_after, entries, repairs: Vec::new() }
     }
 
-    /// The disk completed the append of this ticket: the messages that rested on it may leave.
+    /// Records that the append with this ticket is durable, and returns the messages that waited
+    /// for it.
     pub(in crate::node) fn complete(&mut self, ticket: Ticket) -> Vec<Envelope> {
         let pending = self.pending.pop_front_if(|pending| pending.ticket == ticket);
-        // Otherwise the owner of the node broke the contract: what is durable is not known.
+        // If the owner completes appends out of order, the durable state is unknown.
         assert!(pending.is_some(), "appends complete in the order of their tickets, not {ticket}");
         let Some(pending) = pending else { return Vec::new() };
         self.durable = pending.last;
@@ -190,14 +205,15 @@ impl Durability {
         pending.messages
     }
 
-    /// Whether this vote in this term is on the disk.
+    /// Whether this vote in this term is durable.
     pub(in crate::node) fn is_vote_durable(&self, term: Term, vote: Member) -> bool {
         self.durable_state == HardState { term, vote: Some(vote) }
     }
 }
 
-/// Adds `envelope` to the messages that wait. A later acknowledgement to the same leader replaces
-/// an earlier one, and so do a later heartbeat acknowledgement and a later read index request.
+/// Adds `envelope` to the waiting messages and removes those that it supersedes: duplicates, and
+/// earlier append acknowledgements, heartbeat acknowledgements or read index requests with the same
+/// recipient and term.
 fn add(held: &mut Vec<Envelope>, envelope: Envelope) {
     let says_it_all = |held: &Message| match (held, &envelope.message) {
         (Message::AppendAccepted { matched: old }, Message::AppendAccepted { matched: new }) => {
@@ -222,8 +238,8 @@ fn add(held: &mut Vec<Envelope>, envelope: Envelope) {
 }
 
 impl Durability {
-    /// Everything that decides what comes next. Tickets are names: how many were given out does
-    /// not matter, only which of those that are pending come before which.
+    /// The fields that determine future behavior. Tickets only identify appends, so they are
+    /// compared relative to the next ticket.
     fn comparable(&self) -> impl Hash + Eq + '_ {
         let pending: Vec<_> = self
             .pending
@@ -269,8 +285,9 @@ impl Node {
         Some(Append { repairs, ..append })
     }
 
-    /// Sends what is true without the disk, except that no term leaves before it is durable:
-    /// a server must never come back in a term below one that it has spoken in.
+    /// Sends a message that does not depend on the log or the vote being durable. It still waits
+    /// until the current term is durable, because a server must never restart in a term below one
+    /// in which it has sent a message.
     pub(in crate::node) fn send(&mut self, to: Member, message: Message) {
         if self.durability.is_term_durable(self.hard_state.term) {
             let envelope = self.envelope(to, message);
@@ -280,7 +297,7 @@ impl Node {
         }
     }
 
-    /// Sends once everything that the node holds now is on the disk.
+    /// Sends a message once the node's current log and hard state are durable.
     pub(in crate::node) fn send_when_durable(&mut self, to: Member, message: Message) {
         let envelope = self.envelope(to, message);
         self.durability.send_after_sync(envelope);

@@ -1,15 +1,16 @@
 //! How a slow disk affects leadership. No rule here is needed for safety.
 //!
 //! If the disk has its own thread, a leader whose disk hangs keeps sending heartbeats, so no other
-//! leader is elected (hashicorp/raft#503, #683; etcd-io/etcd#13527). It must give way by itself.
-//! But all disks may be slow for the same reason, and then a slow cluster is better than none:
+//! leader is elected (hashicorp/raft#503, #683; etcd-io/etcd#13527). Such a leader must transfer
+//! leadership itself. But all disks may be slow for the same reason, and then a slow leader is
+//! better than none:
 //!
 //! - A leader transfers leadership only if another voter has stored the same entries much faster.
 //! - A server with a slow disk campaigns after the others, but it does campaign.
 //! - A leader whose own disk stalls waits longer for its quorum, which may be stalled too.
 //!
-//! A write that waits is measured in ticks. If the write has blocked the caller, the caller reports
-//! its duration afterwards.
+//! A write in flight is timed by counting ticks. A write that blocks the caller also blocks the
+//! ticks, so the caller reports its duration afterwards.
 
 use std::collections::VecDeque;
 
@@ -24,11 +25,11 @@ use crate::node::types::{Index, Ticket};
 /// differ by up to a factor of two, because a write may have to wait for the previous sync.
 const FASTER_DIVISOR: u32 = 4;
 
-/// A slow write is forgotten after so many of the longest election timeouts, because an idle server
-/// has no further write that could show a recovery.
+/// A slow write is forgotten after this many maximum election timeouts, because an idle server has
+/// no further write that could show a recovery.
 const SLOW_TIMEOUTS: u32 = 5;
 
-/// A stall of its own disk extends a leader's quorum check by at most so many election timeouts.
+/// A stall of its own disk extends a leader's quorum check by at most this many election timeouts.
 const STALL_TIMEOUTS_MAX: u32 = 4;
 
 /// How long the writes of this server take.
@@ -36,11 +37,11 @@ const STALL_TIMEOUTS_MAX: u32 = 4;
 pub(in crate::node) struct DiskLatency {
     /// Appends that the disk has not completed, oldest first.
     waiting: VecDeque<Waiting>,
-    /// The latest write took an election timeout or longer, or still does.
+    /// Whether the latest write, completed or in flight, has taken at least an election timeout.
     is_slow: bool,
-    /// For how much longer the last such write is remembered.
+    /// Ticks until the last slow write is forgotten.
     slow_ticks_left: u32,
-    /// The longest time that a write has waited, less the time since then.
+    /// The longest time that a write has waited, minus the time that has passed since.
     stall_ticks: u32,
 }
 
@@ -64,22 +65,23 @@ enum AppendKind {
 }
 
 impl DiskLatency {
-    /// An append was given to the disk.
+    /// Starts to time an append that was submitted to the disk.
     pub(in crate::node) fn on_handed_out(&mut self, append: &Append) {
         let kind = if append.is_empty() { AppendKind::Empty } else { AppendKind::Write };
         let (ticket, last) = (append.ticket, append.entries.last().map(|entry| entry.index));
         self.waiting.push_back(Waiting { ticket, last, ticks: 0, unstored_ticks: 0, kind });
     }
 
-    /// It completed; its owner says how many ticks it was kept from giving meanwhile. Returns how
-    /// long the write took, if there was one.
+    /// Stops timing an append. `took_ticks` is how long it blocked the owner, which delivered no
+    /// ticks during that time. Returns the duration of the write, or `None` for an empty append.
     fn on_completed(&mut self, ticket: Ticket, took_ticks: u32) -> Option<u32> {
         let done = self.waiting.pop_front_if(|waiting| waiting.ticket == ticket)?;
         (done.kind == AppendKind::Write).then_some(done.ticks.max(took_ticks))
     }
 
-    /// Counts a tick, in which another voter has stored the log up to `stored`. Returns how long
-    /// the oldest write has waited, and the longest that the other voters have taken for one.
+    /// Counts a tick. `stored` is the highest index that another voter has stored. Returns how long
+    /// the oldest write has waited, and the longest time that the other voters have needed for the
+    /// entries of any write in flight.
     fn tick(&mut self, stored: Index) -> (u32, u32) {
         let (mut own, mut others) = (0, 0);
         for write in self.waiting.iter_mut().filter(|it| it.kind == AppendKind::Write) {
@@ -99,7 +101,8 @@ impl DiskLatency {
         !self.is_slow && self.slow_ticks_left == 0
     }
 
-    /// Everything that decides what comes next: of the names of appends only their order does.
+    /// The fields that determine future behavior. Tickets are omitted, because only their order
+    /// matters.
     fn comparable(&self) -> impl std::hash::Hash + Eq {
         let waiting = self.waiting.iter().map(|it| (it.last, it.ticks, it.unstored_ticks, it.kind));
         (self.is_slow, self.slow_ticks_left, self.stall_ticks, Vec::from_iter(waiting))
@@ -107,7 +110,8 @@ impl DiskLatency {
 }
 
 impl Node {
-    /// Looks at the writes that wait, once a tick.
+    /// Checks the writes in flight on each tick. A leader transfers leadership if its write has
+    /// waited for an election timeout and another voter was much faster.
     pub(in crate::node) fn tick_disk(&mut self) {
         let (own, others) = self.disk.tick(self.stored_by_another_voter());
         if own >= self.config.election_ticks_min {
@@ -135,12 +139,13 @@ impl Node {
         })
     }
 
-    /// Measures a completed write, before anything else follows from it.
+    /// Records the duration of a completed write. This must precede the other effects of its
+    /// completion.
     pub(in crate::node) fn record_write(&mut self, ticket: Ticket, took_ticks: u32) {
         let Some(took) = self.disk.on_completed(ticket, took_ticks) else { return };
         if took >= self.config.election_ticks_min {
-            // A blocked leader cannot see how fast the others are. If that happens again in a later
-            // tick, it offers the leadership, which a voter with a slow disk does not accept.
+            // A blocked leader cannot measure the other voters. If it is blocked again in a later
+            // tick, it attempts a transfer anyway. A voter with a slow disk declines the transfer.
             let is_repeated = self.has_slow_disk() && self.disk.slow_ticks_left < self.slow_ticks();
             if took == took_ticks && is_repeated && self.others_are_a_quorum() {
                 self.give_way(TransferReason::SlowDisk);
@@ -152,8 +157,8 @@ impl Node {
         }
     }
 
-    /// The disk blocked the caller of this node for so many ticks, while it read or repaired
-    /// something. That counts like a slow write.
+    /// Reports that a disk read or a repair blocked the caller for `ticks`. This is treated like a
+    /// slow write.
     pub fn on_blocked(&mut self, ticks: u32) {
         if ticks >= self.config.election_ticks_min {
             self.on_slow_disk(ticks);
@@ -196,8 +201,9 @@ impl Node {
         self.disk.is_slow && self.disk.slow_ticks_left > 0 && !self.is_singleton()
     }
 
-    /// How long a leader may be without its quorum. A follower that syncs on its event loop is
-    /// silent for as long as its disk stalls.
+    /// How long a leader may go without hearing from a quorum. A stall of its own disk extends the
+    /// timeout, because the followers' disks may be stalled too, and a follower that syncs on its
+    /// event loop is silent during a stall.
     pub(in crate::node) fn quorum_timeout_ticks(&self) -> u32 {
         let timeout = self.config.election_ticks_min;
         timeout + self.disk.stall_ticks.min(STALL_TIMEOUTS_MAX * timeout)

@@ -1,10 +1,10 @@
-//! What the disk means for the protocol.
+//! How the protocol deals with the disk.
 //!
-//! - `durability`: a message that depends on a write is sent after the sync.
+//! - `durability`: a message that depends on a write is sent only after that write is synced.
 //! - `latency`: a server with a slow disk lets a faster one lead.
-//! - `space`: a server without free space accepts no entries, and lets another lead.
-//! - `repair`: entries that are damaged here are fetched from other members. `corrupt_entries`
-//!   lists them, `repair_requests` says which member is asked next.
+//! - `space`: a server without free space accepts no entries, and lets another server lead.
+//! - `repair`: corrupt entries are fetched from other members. `corrupt_entries` tracks them, and
+//!   `repair_requests` selects the member to ask next.
 
 mod corrupt_entries;
 mod durability;

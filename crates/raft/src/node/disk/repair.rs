@@ -1,14 +1,28 @@
-//! How entries with damaged payloads are fetched from other members.
+//! Repairs entries with corrupt payloads by fetching them from other members, following
+//! "Protocol-Aware Recovery for Consensus-Based Storage" (Alagappan et al., FAST 2018).
 //!
-//! The log keeps index, term and checksum of each entry apart from its payload. So this server has
-//! not forgotten anything that it acknowledged or voted for: a corrupt entry counts as present when
-//! logs are compared in an election, and only its own bytes are accepted for it, from any member.
-//! But until it is repaired, the server acknowledges and applies only entries below it, does not
-//! campaign, and as a leader does not count itself ("Protocol-Aware Recovery for Consensus-Based
-//! Storage", FAST 2018).
+//! # Safety
 //!
-//! An entry at a position is the same on every server and in every term. So any member can be
-//! asked, no leader is needed, and these messages do not compare terms.
+//! A server must not truncate its log at a corrupt entry. It may have acknowledged that entry and
+//! later ones, and without them it could vote for a candidate that lacks committed entries.
+//!
+//! The log stores the index, term and checksum of each entry separately from its payload, so the
+//! server still knows which entries it has. A corrupt entry counts as present when logs are
+//! compared in an election (dissertation 3.6.1). Until it is repaired, the server acknowledges and
+//! applies only the entries before it, and does not campaign. A leader does not count its own log
+//! from that entry on.
+//!
+//! An index and a term identify the same entry on every server (Log Matching). Any member can
+//! therefore supply the entry, no leader is needed, and repair messages are valid in any term.
+//!
+//! # Steps
+//!
+//! 1. The server requests its corrupt entries from one member at a time.
+//! 2. It accepts a copy only if the position, kind, length and checksum match.
+//! 3. The next append writes the copy back to the log.
+//! 4. When that append is durable, the entry counts again and is acknowledged.
+//!
+//! If no member has the entry any more, a snapshot that covers it replaces the repair.
 
 use super::corrupt_entries::{OfferResult, Repair};
 use super::repair_requests::{RepairRequests, RoundResult};
@@ -21,19 +35,20 @@ use crate::node::types::{
 };
 use crate::node::{FetchPurpose, Node};
 
-/// Positions in one request, and in one response.
+/// The maximum number of positions in one request or response.
 pub(in crate::node) const POSITIONS_MAX: usize = 128;
 
 impl Node {
-    /// Entries of the log turned out to be corrupt: their payloads are damaged on the disk.
+    /// Reports log entries whose payloads are corrupt on the disk.
     ///
-    /// A candidate stops its campaign. A leader that has applied those entries goes on, since its
-    /// state machine holds what the log does not, but it no longer counts itself. A leader that has
-    /// not applied them can neither apply nor send them, and steps down.
+    /// A candidate abandons its campaign. A leader that has already applied the entries continues
+    /// to lead, because its state machine has their effects, but it no longer counts its own log
+    /// from the first of them on. A leader that has not applied them can neither apply nor
+    /// replicate them, and steps down.
     pub fn on_corrupt_entries(&mut self, corrupt: &[CorruptEntry]) {
         let (start, me) = (self.log.start().index, self.config.me);
         if self.snapshots.is_installing() {
-            // What the log holds is about to change.
+            // The snapshot that is being installed may replace these entries.
             return;
         }
         let mut news = false;
@@ -45,7 +60,7 @@ impl Node {
             }
             news = true;
             self.repair.corrupt.insert(index, *corrupt);
-            // What is still in memory needs nobody's help.
+            // An entry that is still cached in memory is repaired from that copy.
             let held = self.log.slice(index, index, 0).unwrap_or_default();
             for entry in &held {
                 self.repair.offer(me, entry);
@@ -57,7 +72,7 @@ impl Node {
         self.compact_corrupt_entries();
         self.repair.requests = RepairRequests::default();
         self.report_corruption();
-        // What was handed out to be applied is in memory.
+        // The entries up to `applying` were already passed to the state machine.
         let applying = self.applying;
         match &self.role {
             Role::Leader(_) if self.repair.wanted_from(applying.next()).next().is_some() => {
@@ -69,7 +84,7 @@ impl Node {
         self.assert_invariants();
     }
 
-    /// What a fetch asked for is damaged, from its first entry on.
+    /// Reports that a fetch failed because its first entry is corrupt.
     pub fn on_fetch_corrupt(&mut self, id: FetchId, corrupt: CorruptEntry) {
         let purpose = self.fetching.remove(&id);
         self.on_corrupt_entries(&[corrupt]);
@@ -98,29 +113,31 @@ impl Node {
         self.events.push(Event::Damage(DamageEvent::Found { entries, first, last, asked }));
     }
 
-    /// The highest index up to which this server can prove what its log says.
+    /// The highest index up to which this server's log is both durable and intact.
     pub(in crate::node) fn verified_index(&self) -> Index {
         self.durability.durable().min(self.repair.intact_through())
     }
 
-    /// Whether the newest configurations of the log are known: not while one of them is corrupt.
-    /// The last readable one then says which members to ask. It decides nothing, since a server
-    /// with corrupt entries neither campaigns nor counts.
+    /// Whether no configuration entry of the log is corrupt.
+    ///
+    /// Otherwise the last readable configuration may be outdated. It is still used to select the
+    /// members to ask for repairs. That is safe, because a server with corrupt entries does not
+    /// campaign and acknowledges nothing beyond them.
     #[must_use]
     pub fn knows_configuration(&self) -> bool {
         self.repair.corrupt().all(|corrupt| corrupt.kind != EntryKind::Configuration)
     }
 
-    /// The last corrupt entry that no member has, and that a snapshot of a member or of the own
-    /// state can cover. A snapshot at this index or above makes the repair of everything up to it
-    /// needless.
+    /// The last corrupt entry that no member has supplied, and that a local snapshot or a member's
+    /// snapshot can cover. A snapshot at this index or later makes the repair of all entries up to
+    /// it unnecessary.
     #[must_use]
     pub fn snapshot_wanted(&self) -> Option<Index> {
         self.repair.snapshot_wanted
     }
 
-    /// The other members, the leader first: it is sure to run. The leader is asked even if the
-    /// configuration that lists it is corrupt.
+    /// The other members. The leader comes first, because it is known to be running. It is included
+    /// even if the configuration that lists it is corrupt.
     fn members_to_ask(&self) -> Vec<Member> {
         let me = self.config.me;
         let leader = self.known_leader();
@@ -138,8 +155,8 @@ impl Node {
         }
     }
 
-    /// Requests corrupt entries, from one member after the other, one request at a time. The next
-    /// one is sent when the last response is on the disk, so a slow disk is not flooded.
+    /// Requests corrupt entries from one member at a time, with one request in flight. The next
+    /// request waits until the previous response is written, so that a slow disk is not flooded.
     pub(in crate::node) fn request_repairs(&mut self) {
         let is_idle = self.repair.found.is_empty() && self.repair.writing.is_empty();
         if !self.repair.is_damaged() || !is_idle || self.snapshots.is_installing() {
@@ -172,11 +189,12 @@ impl Node {
         }
     }
 
-    /// Every member was asked, and some entries are still corrupt.
+    /// Handles the end of a round in which all members were asked and some entries remain corrupt.
     fn on_repair_round_ended(&mut self, result: RoundResult) {
         self.report_repaired();
         let RoundResult { compacted, is_first_failure } = result;
-        // The own state holds applied entries, so an own snapshot can cover them.
+        // A member that has compacted an entry has a snapshot that covers it. A local snapshot can
+        // cover the entries that this server has applied.
         let applied = self.applied;
         let covered_to = compacted.max(applied);
         let covered = self.repair.corrupt().rfind(|corrupt| corrupt.position.index <= covered_to);
@@ -207,8 +225,8 @@ impl Node {
         self.repair.requests.on_response(from, answered, compacted);
     }
 
-    /// An entry came that may be a corrupt one: in a repair response, or in an append of the
-    /// leader.
+    /// Uses `entry` as a repair if it matches a corrupt entry. It comes from a repair response or
+    /// from the leader's append.
     pub(in crate::node) fn accept_repair(&mut self, from: Member, entry: &Entry) {
         let unreadable = entry.kind == EntryKind::Configuration
             && Configuration::decode(&entry.payload.bytes).is_err();
@@ -226,7 +244,8 @@ impl Node {
         }
     }
 
-    /// Lost entries that the append of `ticket` puts back in their places.
+    /// Takes the repaired entries that the append with `ticket` writes back, and adopts any
+    /// configurations among them.
     pub(in crate::node) fn take_repairs(&mut self, ticket: Ticket) -> Vec<Entry> {
         let entries = self.repair.take_found(ticket);
         let members_before = self.membership.current().clone();
@@ -243,7 +262,8 @@ impl Node {
         !self.repair.found.is_empty() && !self.snapshots.is_installing()
     }
 
-    /// The entries that the append of `ticket` repaired are on the disk, and count again.
+    /// Handles the completion of the append with `ticket`. The entries that it repaired are
+    /// durable, so they may be acknowledged and counted toward a commit again.
     pub(in crate::node) fn on_repairs_durable(&mut self, ticket: Ticket) {
         if !self.repair.on_written(ticket) {
             return;
@@ -260,8 +280,8 @@ impl Node {
         }
     }
 
-    /// The log was compacted, and was intact up to `intact_through` before. If corrupt entries went
-    /// with it, the entries behind them count again.
+    /// Handles a compaction, before which the log was intact up to `intact_through`. If corrupt
+    /// entries were compacted, the entries after them count again.
     pub(in crate::node) fn on_corrupt_entries_compacted(&mut self, intact_through: Index) {
         if self.repair.intact_through() > intact_through {
             self.end_repair_if_intact();
@@ -269,7 +289,8 @@ impl Node {
         }
     }
 
-    /// Acknowledges what a corrupt entry held back, without waiting for the next append.
+    /// Acknowledges the entries that a corrupt entry had held back, without waiting for the next
+    /// append. On a leader, they may advance the commit index.
     fn acknowledge_repaired(&mut self) {
         if let Role::Follower(follower) = &self.role
             && let Some(leader) = follower.leader
@@ -289,12 +310,12 @@ impl Node {
         }
     }
 
-    /// Another member has corrupt entries. The response has what this server can send at once, at
-    /// least the first entry; that member requests the rest again.
+    /// Responds to another member's request for entries. If the first entry is only on the disk, it
+    /// is read first. Otherwise the response covers as many positions as possible without a disk
+    /// read, within the message size limit. The member requests the remainder again.
     pub(in crate::node) fn on_repair_request(&mut self, from: Member, positions: &[Position]) {
         if self.snapshots.is_installing() {
-            // The log may be replaced at this moment. The requesting member goes on to the next
-            // one.
+            // The log may be being replaced. The requester times out and asks the next member.
             return;
         }
         let busy = FetchPurpose::Repair(from);
@@ -324,7 +345,7 @@ impl Node {
         self.send_repair_response(from, entries, missing);
     }
 
-    /// Reads back the first of `positions` and those that directly follow it.
+    /// Starts a disk read of the first of `positions` and of those that follow it without a gap.
     fn fetch_for_repair(&mut self, from: Member, positions: &[Position]) {
         let Some(first) = positions.first().map(|position| position.index) else { return };
         let indexes = (first.0..).zip(positions);

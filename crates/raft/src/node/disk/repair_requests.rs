@@ -1,13 +1,13 @@
-//! Which member a server with corrupt entries asks next. It asks one after the other, until
-//! everything is repaired or all were asked. Then it pauses and starts again, since servers come
-//! back.
+//! Selects the member from which a server requests its corrupt entries. A round asks the members
+//! one at a time, until all entries are repaired or all members were asked. After a pause, a new
+//! round begins, because an unavailable member may have returned.
 
 use std::collections::{BTreeSet, VecDeque};
 
 use crate::node::config::Config;
 use crate::node::types::{Index, Member};
 
-/// A member that does not answer for so many heartbeats is skipped.
+/// A member that does not respond within this many heartbeat intervals is skipped.
 const ANSWER_HEARTBEATS: u32 = 2;
 
 /// A round of requests to all members, or the pause before the next one.
@@ -20,35 +20,36 @@ pub(in crate::node) struct RepairRequests {
     has_failed: bool,
 }
 
-/// Invariant: a question is out only to the first of `members`.
+/// Invariant: only the first of `members` can have a request in flight.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 struct RepairRound {
-    /// Who is still to be asked.
+    /// The members that remain to be asked.
     members: VecDeque<Member>,
-    /// The first of them was asked for everything below this.
+    /// The first member was already asked for all corrupt entries below this index.
     from: Index,
     request: Option<PendingRequest>,
-    /// Whether nobody has answered, of those that could.
+    /// Whether there were members to ask and none has responded.
     is_silent: bool,
-    /// What the answers said of their logs: the highest beginning.
+    /// The highest compacted index that a response has reported.
     compacted: Index,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 struct PendingRequest {
-    /// What was asked for and not answered.
+    /// The requested indexes that no response has covered yet.
     awaited: BTreeSet<Index>,
-    /// Asked for up to here.
+    /// The highest requested index.
     last: Index,
     elapsed: u32,
 }
 
-/// What a round found out that did not repair everything.
+/// The result of a round that did not repair all entries.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::node) struct RoundResult {
-    /// The highest index where a member's log begins: a snapshot covers everything up to it.
+    /// The highest index through which a member has compacted its log. That member has a snapshot
+    /// that covers the index.
     pub(in crate::node) compacted: Index,
-    /// Whether this is the first round that failed although a member answered.
+    /// Whether this is the first round that failed although a member responded.
     pub(in crate::node) is_first_failure: bool,
 }
 
@@ -63,7 +64,8 @@ impl RepairRequests {
         }
     }
 
-    /// Questions are counted tick by tick.
+    /// Ticks until a timer may expire. During a round, every tick counts toward a request's
+    /// timeout.
     pub(in crate::node) fn ticks_until_due(&self) -> u32 {
         if self.round.is_some() { 1 } else { self.pause.max(1) }
     }
@@ -83,20 +85,21 @@ impl RepairRequests {
         });
     }
 
-    /// The member to ask next, and the index from which on it is asked.
+    /// The member to ask next, and the lowest index to request. `None` while a request is in
+    /// flight.
     pub(in crate::node) fn next_to_ask(&self) -> Option<(Member, Index)> {
         let round = self.round.as_ref().filter(|round| round.request.is_none())?;
         Some((*round.members.front()?, round.from))
     }
 
-    /// The member whose turn it is has been asked for these.
+    /// Records that these indexes were requested from the current member.
     pub(in crate::node) fn on_requested(&mut self, awaited: BTreeSet<Index>) {
         let Some(round) = &mut self.round else { return };
         let last = awaited.last().copied().unwrap_or(round.from);
         round.request = Some(PendingRequest { awaited, last, elapsed: 0 });
     }
 
-    /// Leaves the member whose turn it is.
+    /// Moves on to the next member.
     pub(in crate::node) fn next_member(&mut self) {
         if let Some(round) = &mut self.round {
             round.request = None;
@@ -105,7 +108,8 @@ impl RepairRequests {
         }
     }
 
-    /// An answer says something of these. One that says nothing of what was asked is no answer.
+    /// Handles a response that contains the `answered` indexes or reports them as missing. A
+    /// response that covers none of the requested indexes is stale, and is ignored.
     pub(in crate::node) fn on_response(
         &mut self,
         from: Member,
@@ -128,8 +132,9 @@ impl RepairRequests {
         round.compacted = round.compacted.max(compacted);
     }
 
-    /// Ends the round if everybody was asked. The next one begins after an election timeout; or
-    /// after a heartbeat if nobody answered, since then it is the network that is not there yet.
+    /// Ends the round if all members were asked. The next round begins after an election timeout.
+    /// If no member responded, the connections are probably not established yet, and the next round
+    /// begins after one heartbeat interval.
     pub(in crate::node) fn end(&mut self, config: &Config) -> Option<RoundResult> {
         let round = self.round.take_if(|round| round.members.is_empty())?;
         let silent = round.is_silent;

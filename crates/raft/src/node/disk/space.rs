@@ -1,18 +1,18 @@
-//! What happens when disks are full.
+//! How the cluster behaves when disks are full.
 //!
-//! A leader without disk space refuses proposals that another server might accept. So with the
-//! first refusal it transfers leadership, and while it lacks the space it campaigns later than the
-//! others. If no other server leads, it does: a cluster of full disks can still be read, and its
-//! keys deleted.
+//! A leader without disk space refuses proposals that another server might accept. It therefore
+//! transfers leadership at the first refusal, and campaigns later than the others while it lacks
+//! space. It can still be elected if no other server is, so that clients of a cluster with only
+//! full disks can read and delete keys.
 //!
-//! A leader with free space may have followers without. Entries that they refuse are never
-//! committed, and block everything behind them, deletes too. So followers report it, and if a
-//! majority does, the leader [yields](Node::is_yielding): one of them leads, and refuses proposals
-//! that do not fit.
+//! A leader may also have space while its followers do not. Entries that a majority refuses cannot
+//! be committed, and they block all later entries, including deletes. Followers therefore report a
+//! lack of space. If a majority does, the leader [yields](Node::is_yielding), so that one of them
+//! becomes the leader and refuses proposals that do not fit.
 //!
-//! On a nearly full disk a part of the space is [reserved](DeleteReserve) for deletes: commands
-//! that make the state smaller. The node cannot read commands, so the replica tells them apart and
-//! calls [`Node::propose_deletes`] and [`Node::step_deletes`] for them.
+//! On a nearly full disk, some space is [reserved](DeleteReserve) for deletes, that is, commands
+//! that make the state smaller. The node does not interpret commands, so the replica identifies
+//! deletes and calls [`Node::propose_deletes`] and [`Node::step_deletes`] for them.
 
 use crate::node::events::{StepDown, TransferReason};
 use crate::node::membership::Voter;
@@ -21,35 +21,37 @@ use crate::node::role::Role;
 use crate::node::types::{Member, Position};
 use crate::node::{Event, Node};
 
-/// A leader that a majority had no disk space for yields for so many of the longest election
+/// A leader whose entries a majority had no space for yields for this many maximum election
 /// timeouts. By then space may have been freed.
 const YIELD_TIMEOUTS: u32 = 10;
 
-/// How much disk space is reserved for deletes, in bytes. A follower reserves less than a leader,
-/// so that what the leader accepts does not fail at followers whose disks are a little fuller. It
-/// reserves some, because it may have to lead.
+/// The disk space that is reserved for deletes, in bytes. A follower reserves less than a leader,
+/// so that entries that the leader accepts still fit on followers with slightly fuller disks. A
+/// follower needs a reserve too, because it may become the leader.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct DeleteReserve {
-    /// While this server leads: what other commands cannot use when they are proposed.
+    /// The space that other commands cannot use when they are proposed to this server as leader.
     pub as_leader: u64,
-    /// While it follows: what other commands cannot use when its leader sends them.
+    /// The space that other commands cannot use when this server receives them as a follower.
     pub as_follower: u64,
 }
 
-/// The reserves of a disk, and what follows from a lack of space here and at others.
+/// The disk space reserves of this server, and its state after it or its followers ran out of
+/// space.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub(in crate::node) struct SpaceState {
-    /// The reserve for entries of earlier terms; full whenever there is free space.
+    /// The size of the reserve for entries of earlier terms. It is refilled whenever there is free
+    /// space.
     earlier_terms_reserve: u64,
-    /// What is left of it.
+    /// The unused part of that reserve.
     pub(in crate::node) earlier_terms_left: u64,
     /// The reserve for deletes; `None` unless the disk is nearly full.
     delete_reserve: Option<DeleteReserve>,
-    /// The size of the next entry that this follower refused for lack of disk space, until it would
-    /// fit.
+    /// The size of the entry that this follower refused for lack of disk space. It is cleared when
+    /// the entry would fit.
     refused_append_bytes: Option<u64>,
-    /// For so many ticks this server lets others lead, since a majority had no space for its
-    /// entries.
+    /// The remaining ticks in which this server lets others lead, because a majority had no space
+    /// for its entries.
     yield_ticks_left: u32,
     /// The log's files are gone, so no further entry can become durable.
     is_log_removed: bool,
@@ -62,22 +64,22 @@ impl SpaceState {
 }
 
 impl Node {
-    /// How many bytes of entries the disk can take. Beyond that a leader refuses proposals and a
-    /// follower accepts no entries, so a write never fails for lack of space.
+    /// Sets how many more bytes of entries fit on the disk. Beyond that, a leader refuses proposals
+    /// and a follower refuses entries, so that a write never fails for lack of space.
     pub fn set_free_bytes(&mut self, bytes: u64) {
         self.set_free_bytes_with_reserve(bytes, None);
     }
 
-    /// The disk can take entries of so many bytes. If it is nearly full, `reserve` says how much of
-    /// that is reserved for commands that [make the state smaller](Self::propose_deletes) and for
-    /// changes of the members. As long as it is given, the log keeps no entry that the newest
-    /// snapshot covers.
+    /// Like [`set_free_bytes`](Self::set_free_bytes). On a nearly full disk, `reserve` is the part
+    /// of `bytes` that is reserved for commands that
+    /// [make the state smaller](Self::propose_deletes) and for membership changes. While a reserve
+    /// is set, compaction keeps no entry that the newest snapshot covers.
     pub fn set_free_bytes_with_reserve(&mut self, bytes: u64, reserve: Option<DeleteReserve>) {
         (self.free_bytes, self.space.delete_reserve) = (bytes, reserve);
         if bytes > 0 {
             self.space.earlier_terms_left = self.space.earlier_terms_reserve;
         }
-        // It has what it lacked.
+        // A refusal is cleared as soon as the refused entries would fit.
         let open = self.free_bytes();
         self.refused_proposal_bytes.take_if(|needed| *needed <= open);
         let open = self.free_bytes_as_follower();
@@ -86,15 +88,17 @@ impl Node {
         }
     }
 
-    /// The disk can take so many more bytes of entries of earlier terms. A leader that is elected
-    /// again may hold commands that no other server had space for. Its own first entry comes behind
-    /// them, and before that is committed nothing can be read or deleted.
+    /// Sets the additional space, in bytes, that only entries of earlier terms may use.
+    ///
+    /// A re-elected leader may have commands that no other server had space for. The first entry of
+    /// its new term follows them, and until that entry is committed, clients can neither read nor
+    /// delete (dissertation 3.6.2, 6.4). Followers must therefore be able to store those commands.
     pub fn set_earlier_terms_reserve(&mut self, bytes: u64) {
         self.space =
             SpaceState { earlier_terms_reserve: bytes, earlier_terms_left: bytes, ..self.space };
     }
 
-    /// Refuses entries of earlier terms like any others, until the free space is set again.
+    /// Disables the reserve for entries of earlier terms, until the free space is set again.
     pub(crate) fn withhold_earlier_terms_reserve(&mut self) {
         self.space.earlier_terms_left = 0;
     }
@@ -134,13 +138,14 @@ impl Node {
             .saturating_sub(self.space.delete_reserve.map_or(0, |reserve| reserve.as_follower))
     }
 
-    /// Whether a proposal was refused for lack of disk space, and there still is too little.
+    /// Whether a proposal was refused for lack of disk space and still would not fit.
     #[must_use]
     pub fn lacks_space(&self) -> bool {
         self.refused_proposal_bytes.is_some()
     }
 
-    /// The log's files were removed: no append completes any more, and all proposals are refused.
+    /// Reports that the log's files were removed. No further append completes, and all proposals
+    /// are refused.
     pub(crate) fn on_log_removed(&mut self) {
         self.space.is_log_removed = true;
     }
@@ -151,27 +156,29 @@ impl Node {
         self.space.is_log_removed
     }
 
-    /// A batch of so many bytes was refused for lack of disk space.
+    /// Handles a batch of proposals of size `bytes` that was refused for lack of disk space.
     pub(in crate::node) fn on_no_space(&mut self, bytes: u64) {
         if self.refused_proposal_bytes.replace(bytes).is_none() {
             self.give_way(TransferReason::NoSpace);
         } else if let Role::Leader(leader) = &mut self.role {
-            // It was elected although it lacks space, and the others may have some by now.
+            // This server leads although it lacks space. Others may free some, so it retries the
+            // transfer later.
             let pause = self.config.election_ticks_max.saturating_mul(YIELD_TIMEOUTS);
             leader.retry_transfer_in.get_or_insert(pause);
         }
     }
 
-    /// The next entry of the leader, of so many bytes, does not fit on the disk. The leader sends
-    /// it again and again; that is reported once.
+    /// Records that the leader's next entry, of size `bytes`, does not fit on the disk. The leader
+    /// keeps retrying, but the event is emitted only once.
     pub(in crate::node) fn refuse_append(&mut self, bytes: u64) {
         if self.space.refused_append_bytes.replace(bytes).is_none() {
             self.events.push(Event::DiskFull { free_bytes: self.free_bytes });
         }
     }
 
-    /// Tells the leader that its next entry, which follows `previous`, does not fit on this disk:
-    /// once for each heartbeat sequence number, since an old leader sends the entry again at once.
+    /// Tells the leader that its next entry, which follows `previous`, does not fit on this disk.
+    /// The refusal is sent once per heartbeat sequence number, because a leader of an earlier
+    /// release responds by resending the entry immediately.
     pub(in crate::node) fn send_space_refusal(
         &mut self,
         leader: Member,
@@ -185,16 +192,17 @@ impl Node {
         }
     }
 
-    /// Tells the leader that its snapshot does not fit on this disk. Until it does, this follower
-    /// can no more commit an entry than one whose log is full.
+    /// Tells the leader that its snapshot does not fit on this disk. Until it fits, this follower
+    /// cannot help to commit entries, just like a follower whose log is full.
     pub(crate) fn refuse_snapshot_for_space(&mut self, leader: Member, snapshot: Position) {
         if matches!(self.role, Role::Follower(_)) && self.leader() == Some(leader.id) {
             self.send(leader, Message::AppendRejected { previous: snapshot.index, hint: snapshot });
         }
     }
 
-    /// A follower has no disk space for the next entry. If so many have none that one of them can
-    /// be elected, this leader steps down: it accepts commands that can never be committed.
+    /// Handles a follower's report that it has no space for the next entry. If such followers form
+    /// a quorum, this leader steps down: the commands that it accepts cannot be committed, and that
+    /// quorum can elect one of its own members.
     pub(in crate::node) fn on_follower_without_space(&mut self, from: Member) {
         let (silent_max, is_yielding) = (self.config.election_ticks_min, self.is_yielding());
         let Role::Leader(leader) = &mut self.role else { return };
@@ -205,7 +213,8 @@ impl Node {
             let progress = leader.progress.get(&voter.member);
             progress.is_some_and(|it| it.lacks_space() && it.silent_ticks() < silent_max)
         };
-        // If it leads again although it lets the others go first, none of them could.
+        // If this server was re-elected while yielding, no other server could win, so stepping down
+        // again would not help.
         if !is_yielding && self.membership.current().quorum().has(lacks_space) {
             self.space.yield_ticks_left =
                 self.config.election_ticks_max.saturating_mul(YIELD_TIMEOUTS);
