@@ -1,4 +1,4 @@
-//! The segment that is being written: where the next batch goes, and how it gets there.
+//! The active segment: tracks the write position and encodes the batches that are appended there.
 
 use std::sync::Arc;
 
@@ -12,13 +12,15 @@ use crate::segment::{SEGMENT_HEADER_BYTES, Seed};
 use crate::segment_state::SegmentState;
 use crate::staged::Staged;
 
-/// Kept free at the end of every segment: more than the largest seal takes.
+/// The space that is reserved for the seal at the end of every segment. It exceeds the largest
+/// seal.
 pub(crate) const SEAL_RESERVE_BYTES: u64 = 1024;
 
-/// The largest link.
+/// An upper bound on the size of a batch that contains a link.
 pub(crate) const LINK_BYTES_MAX: u64 = 192;
 
-/// A segment in use.
+/// The segment that the log appends to. Its state advances when a batch is encoded, so it includes
+/// the flush in flight.
 #[derive(Debug)]
 pub(crate) struct Active {
     pub(crate) sequence: u64,
@@ -26,22 +28,24 @@ pub(crate) struct Active {
     pub(crate) path: Arc<str>,
     pub(crate) capacity: u64,
     pub(crate) seed: Seed,
-    /// Where the next batch goes.
+    /// The offset of the next batch.
     pub(crate) end: u64,
-    /// The crc of the batch before it.
+    /// The header CRC of the last batch, which the next batch repeats.
     pub(crate) last_crc: u32,
-    /// What everything written so far amounts to.
+    /// The state of the log after all batches encoded so far.
     pub(crate) log_state: SegmentState,
-    /// Where the predecessor's seal stands, while the link that repeats it is not written yet.
+    /// The start and end offsets of the previous segment's seal, until this segment's link is
+    /// encoded.
     pub(crate) unlinked: Option<(u64, u64)>,
-    /// Whether everything written so far is durable.
+    /// Whether all earlier batches will be durable when the next batch is written.
     pub(crate) before: Before,
-    /// The last batch is a close record.
+    /// Whether the last batch is a close record.
     pub(crate) is_closed: bool,
 }
 
 impl Active {
-    /// An empty segment behind a sealed one.
+    /// Activates `spare` as the successor of a sealed segment. Its link is written with its first
+    /// batch.
     pub(crate) fn unlinked(
         log_id: LogId,
         spare: PreparedSegment,
@@ -65,7 +69,7 @@ impl Active {
         }
     }
 
-    /// How many bytes a batch may take here.
+    /// The space that is left for batches, excluding the reserves for the seal and a pending link.
     pub(crate) fn left(&self) -> u64 {
         let link = if self.unlinked.is_some() { LINK_BYTES_MAX } else { 0 };
         let taken = self.end.saturating_add(SEAL_RESERVE_BYTES).saturating_add(link);
@@ -77,29 +81,31 @@ impl Active {
         BatchContext { seed, offset, previous_crc: *last_crc, before: *before }
     }
 
-    /// Encodes the link, if it is still missing, as a batch of its own: without payload and made
-    /// only of what the seal says too, it can be made again if it rots.
+    /// Encodes the link, unless the segment already has one. The link is a separate batch that has
+    /// no payload and is derived from the previous seal, so it can be rebuilt if it is corrupted.
     pub(crate) fn encode_link(&mut self, buffer: &mut Vec<u8>) {
         let Some((seal_offset, seal_end)) = self.unlinked.take() else { return };
         let link = Link { boundary: self.log_state.boundary, seal_offset, seal_end };
         self.last_crc = encode_link(&self.seed, link, self.last_crc, self.before, buffer);
-        // What follows in the same write goes to the medium together with the link.
+        // The next batch is in the same write as the link, so a crash can persist it without the
+        // link. Its header must not claim that the link was synced.
         self.before = Before::Unsynced;
     }
 
-    /// Encodes a batch without entries, behind what the buffer holds from `begin` on.
+    /// Appends a batch with one control record to `buffer`. The bytes from `begin` on are those
+    /// that will be written at `self.end`.
     pub(crate) fn encode_control(&mut self, row: &Row, buffer: &mut Vec<u8>, begin: usize) {
         let next_index = self.log_state.boundary.last.index.saturating_add(1);
         let offset = self.offset_in(buffer, begin);
         self.last_crc = encode_control(buffer, self.context(offset), row, next_index);
     }
 
-    /// Where in the file the end of the buffer will stand, if it is written from `begin` on.
+    /// The file offset of the end of `buffer`, if `buffer[begin..]` is written at `self.end`.
     pub(crate) fn offset_in(&self, buffer: &[u8], begin: usize) -> u64 {
         self.end.saturating_add(buffer.len().saturating_sub(begin) as u64)
     }
 
-    /// Encodes what is staged and counts it in. Returns the offset of the batch.
+    /// Encodes the staged changes and applies them to `log_state`. Returns the offset of the batch.
     pub(crate) fn encode_staged<'e>(
         &mut self,
         staged: &Staged,
@@ -149,14 +155,14 @@ impl Active {
         offset
     }
 
-    /// Counts `bytes` of encoded batches as written, and as durable if a sync follows.
+    /// Advances the write position by `bytes`. `before` states whether a sync follows the write.
     pub(crate) fn advance(&mut self, bytes: usize, before: Before) {
         self.end = self.end.saturating_add(bytes as u64);
         self.before = before;
     }
 }
 
-/// A segment that is made and durable, and not in use yet.
+/// A segment that is allocated and durable, but not yet in use.
 #[derive(Clone, Debug)]
 pub(crate) struct PreparedSegment {
     pub(crate) sequence: u64,

@@ -1,7 +1,15 @@
-//! Staging: appends are checked and merged in memory into the next batch.
+//! Staging: validates appends and merges them in memory into the next batch.
 //!
-//! Everything that can be refused is refused while staging, before a byte is written and before
-//! anything is changed. Once staged, an append is carried out or the log is poisoned.
+//! An append is staged in three steps:
+//!
+//! 1. Validate its indexes, terms and sizes.
+//! 2. Ensure that it fits in the batch and that the batch fits in a segment. This may commit the
+//!    earlier appends or create the next segment.
+//! 3. Apply it to the in-memory state and issue its ticket. This step cannot fail.
+//!
+//! A rejected append therefore has no effect on the contents of the log. A staged append is written
+//! by the next commit, unless an I/O error poisons the log. It is never split across batches, so it
+//! is atomic in a crash.
 
 use std::collections::VecDeque;
 
@@ -10,7 +18,8 @@ use crate::error::{AppendError, WalError};
 use crate::staged::{Staged, bytes_max};
 use crate::wal::Wal;
 
-/// Whether an append brings entries, which may not take what is reserved for records without.
+/// Whether an append contains entries. Entries must not use the space that is reserved for control
+/// records.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Weight {
     Entries,
@@ -18,13 +27,12 @@ pub(crate) enum Weight {
 }
 
 impl Wal {
-    /// Queues an append, merged with what is queued already, for the next
-    /// [`commit`](Wal::commit).
+    /// Stages an append for the next [`commit`](Wal::commit), and returns its ticket. All staged
+    /// appends are merged into one batch.
     ///
-    /// An append of nothing takes the ticket of the one before it. If this append and the queued
-    /// ones together are more than one batch, the queued ones are committed first, here; if a
-    /// commit is running elsewhere at that time, the append is refused with
-    /// [`AppendError::InFlight`].
+    /// An append that changes nothing returns the latest ticket. If the append does not fit in the
+    /// staged batch, this call commits that batch first. If a flush is in flight at that point, the
+    /// append is rejected with [`AppendError::InFlight`].
     pub fn stage<E>(&mut self, append: Append<E>) -> Result<Ticket, AppendError>
     where
         E: IntoIterator<Item = Entry>,
@@ -59,7 +67,8 @@ impl Wal {
         result.map(|()| self.ticket)
     }
 
-    /// The position that the entries of an append follow.
+    /// Returns the last position after the reset and truncation of an append. Its entries must
+    /// follow that position.
     fn base_of(
         &self,
         reset: Option<Position>,
@@ -90,7 +99,8 @@ impl Wal {
         }
     }
 
-    /// Sees to it that each entry follows the one before; returns the bytes of their payloads.
+    /// Checks that the entries are contiguous after `base`, that their terms do not decrease and
+    /// that no payload is too large. Returns the total size of the payloads.
     fn check_entries(&self, base: Position, entries: &[Entry]) -> Result<u64, AppendError> {
         let mut last = base;
         let mut payload_bytes = 0_u64;
@@ -110,7 +120,7 @@ impl Wal {
         Ok(payload_bytes)
     }
 
-    /// Sees to it that an append fits into a batch, and that batch into a segment.
+    /// Ensures that an append fits in the staged batch, and that the batch fits in a segment.
     fn make_way(
         &mut self,
         count: u64,
@@ -141,7 +151,8 @@ impl Wal {
         self.ensure_space(alone, weight, reset.is_some())
     }
 
-    /// Whether an append can be staged now without overfilling the batch behind a flush.
+    /// Whether `append` can be staged now. While a flush is in flight, a full batch cannot be
+    /// committed to make room. A reset always fits, because it discards the staged entries.
     pub(crate) fn fits_behind_flush(&self, append: &Append) -> bool {
         self.in_flight.is_none() || append.reset.is_some() || self.fits_in_batch(&append.entries)
     }
@@ -151,7 +162,7 @@ impl Wal {
         self.staged_bytes_with(entries) <= self.options.batch_bytes_max || !self.has_staged()
     }
 
-    /// The largest size of the staged batch after adding `entries`.
+    /// An upper bound on the size of the staged batch after adding `entries`.
     pub(crate) fn staged_bytes_with(&self, entries: &[Entry]) -> u64 {
         let count = self.staged.count(self.last.index).saturating_add(entries.len() as u64);
         let added: u64 = entries.iter().map(Entry::payload_bytes).sum();
@@ -188,7 +199,8 @@ impl Wal {
         self.runs.truncate_after(keep.index);
         self.lost.retain(|index, _| *index <= keep.index);
         self.last = keep;
-        // Entries that were only queued leave no trace; a record is needed for committed ones.
+        // Entries that were only staged are simply discarded. A truncation record is needed only
+        // for entries that are committed or in flight.
         if keep.index.saturating_add(1) < self.staged.first {
             self.staged.first = keep.index.saturating_add(1);
             self.staged.truncate = Some(keep);
@@ -196,7 +208,8 @@ impl Wal {
         self.lower_durable(keep);
     }
 
-    /// What is cut counts as durable no more, also not when a batch in flight completes.
+    /// Lowers the durable position to `keep`. The position of the batch in flight is lowered too,
+    /// or its completion would report the replacements of the truncated entries as durable.
     fn lower_durable(&mut self, keep: Position) {
         let in_flight = self.in_flight.as_mut().map(|in_flight| &mut in_flight.durable);
         for durable in std::iter::once(&mut self.durable).chain(in_flight) {
@@ -215,7 +228,8 @@ impl Wal {
         self.last = newest.position();
         let overhead = (entries.len() as u64).saturating_mul(size_of::<Entry>() as u64);
         let memory_bytes = payload_bytes.saturating_add(overhead);
-        // Two queues are joined by copying memory, and a vector becomes one and back for nothing.
+        // `VecDeque::append` copies in bulk, and the conversions between `Vec` and `VecDeque` reuse
+        // the allocation.
         let mut queue = VecDeque::from(std::mem::take(entries));
         self.recent.append(&mut queue);
         *entries = queue.into();
@@ -223,11 +237,12 @@ impl Wal {
         self.staged.payload_bytes = self.staged.payload_bytes.saturating_add(payload_bytes);
     }
 
-    /// Drops the entries up to and including `through`.
+    /// Stages the removal of the entries up to and including `through`.
     ///
-    /// [`read`](Wal::read) loses them at once, and a [`Reader`](crate::Reader) after the commit.
-    /// The files go after the next commit has made the new start durable, by a job. With nothing
-    /// to drop it takes the ticket of whatever was staged before.
+    /// The entries disappear from [`read`](Wal::read) immediately, and from a
+    /// [`Reader`](crate::Reader) after the next commit. A job removes their segment files only
+    /// after that commit has made the new start durable. If there is nothing to drop, this returns
+    /// the latest ticket.
     pub fn drop_prefix(&mut self, through: u64) -> Result<Ticket, WalError> {
         self.check_poison()?;
         if through <= self.start.index {

@@ -1,25 +1,30 @@
-//! A batch: what one write and one fdatasync carry, and what a crash keeps or loses as a whole.
+//! The encoding of a batch, the unit that recovery keeps or discards as a whole.
 //!
-//! Header, directory, payloads, padding up to a multiple of eight. The header can be judged alone,
-//! which makes a search past damage linear; the directory is covered by its own checksum, which
-//! makes every length trustworthy before it is followed; each payload is covered by the checksum
-//! in its row, so that one rotten payload takes no other along.
+//! A batch consists of a header, a directory of rows, the payloads, and padding to a multiple of
+//! eight bytes. It has three levels of checksums:
+//!
+//! - The header can be verified on its own, so a search for batches after a corrupt range takes
+//!   linear time.
+//! - The directory has its own checksum, so every length is verified before it is used.
+//! - Each payload has a checksum in its row, so a corrupt payload does not affect other entries.
 
 use crate::entry::Entry;
 use crate::record::{ENTRY_ROW_BYTES, EntryRow, Fields, Row, put_u32, put_u64};
 use crate::segment::Seed;
 
-/// The width of a batch header.
+/// The size of a batch header.
 pub(crate) const BATCH_HEADER_BYTES: u64 = 32;
 
-/// Batches begin at multiples of this.
+/// The alignment of the offset and size of every batch.
 pub(crate) const ALIGNMENT: u64 = 8;
 
 const FLAG_SYNCED: u32 = 1;
 
-/// The last byte of every batch. A batch usually shares its last sector with the next one. If what
-/// it has there were zeros, it would look whole although that sector never reached the medium, and
-/// the next write into a sector that holds nothing may turn it into garbage.
+/// The nonzero last byte of every batch, which proves that its last sector was written.
+///
+/// If a batch had only zeros in that sector, it would pass verification even if the sector never
+/// reached the disk. The next batch usually starts in the same sector, and a torn write to a sector
+/// that was never written can leave garbage there, which would corrupt the accepted batch.
 const END_MARK: u8 = 0xbe;
 
 /// Whether everything before a batch was synced when the batch was written.
@@ -29,16 +34,16 @@ pub(crate) enum Before {
     Unsynced,
 }
 
-/// The first bytes of a batch.
+/// The header at the start of a batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct BatchHeader {
-    /// Of this header; the next batch repeats it.
+    /// The checksum of this header, which the next batch repeats as `previous_crc`.
     pub(crate) crc: u32,
     pub(crate) directory_crc: u32,
-    /// The `crc` of the batch before, so that batches cannot be left out or exchanged.
+    /// The `crc` of the previous batch. This chain detects missing, reordered and replaced batches.
     pub(crate) previous_crc: u32,
     pub(crate) directory_bytes: u32,
-    /// Header, directory, payloads and padding.
+    /// The total size of the header, directory, payloads and padding.
     pub(crate) total_bytes: u32,
     pub(crate) before: Before,
     /// The index of the first entry in the batch, or of the next one if it has none.
@@ -46,9 +51,10 @@ pub(crate) struct BatchHeader {
 }
 
 impl BatchHeader {
-    /// The header at `offset`, if a whole one stands there. `room` is what is left of the file.
+    /// Decodes the header at `offset`, or returns `None` if there is no valid one. `room` is the
+    /// number of bytes from `offset` to the end of the file.
     ///
-    /// The cheap checks come first: a search runs this at every eighth byte.
+    /// The cheap checks precede the checksum, because a search calls this at every eighth byte.
     pub(crate) fn decode(bytes: &[u8], seed: &Seed, offset: u64, room: u64) -> Option<BatchHeader> {
         let mut fields = Fields::new(bytes);
         let crc = fields.u32()?;
@@ -80,7 +86,7 @@ impl BatchHeader {
     }
 }
 
-/// What a batch will take, computed before a byte of it is encoded.
+/// The encoded size of a batch with a directory and payloads of the given sizes.
 pub(crate) fn batch_bytes(directory_bytes: u64, payload_bytes: u64) -> u64 {
     BATCH_HEADER_BYTES
         .saturating_add(directory_bytes)
@@ -90,7 +96,7 @@ pub(crate) fn batch_bytes(directory_bytes: u64, payload_bytes: u64) -> u64 {
         .unwrap_or(u64::MAX)
 }
 
-/// Whether the bytes behind the payloads are what a writer puts there.
+/// Whether the bytes after the payloads are valid padding: zeros followed by [`END_MARK`].
 pub(crate) fn is_padding(bytes: &[u8]) -> bool {
     match bytes.split_last() {
         Some((last, zeros)) => *last == END_MARK && zeros.iter().all(|byte| *byte == 0),
@@ -98,7 +104,7 @@ pub(crate) fn is_padding(bytes: &[u8]) -> bool {
     }
 }
 
-/// The padding of a batch that has room for `length` bytes of it.
+/// Returns `length` bytes of padding, including the end mark.
 pub(crate) fn padding(length: usize) -> Vec<u8> {
     let mut bytes = vec![0; length];
     if let Some(last) = bytes.last_mut() {
@@ -107,7 +113,7 @@ pub(crate) fn padding(length: usize) -> Vec<u8> {
     bytes
 }
 
-/// Where a batch will stand and what it continues.
+/// The location of a new batch and its relation to the previous batch.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct BatchContext<'a> {
     pub(crate) seed: &'a Seed,
@@ -116,8 +122,8 @@ pub(crate) struct BatchContext<'a> {
     pub(crate) before: Before,
 }
 
-/// Appends a batch to `buffer` and returns the crc of its header. The rows in `last` follow the
-/// entries.
+/// Appends a batch to `buffer` and returns the CRC of its header. The directory contains the rows
+/// in `first`, then those of the entries, then those in `last`.
 pub(crate) fn encode_batch<'e>(
     buffer: &mut Vec<u8>,
     context: BatchContext<'_>,
@@ -163,7 +169,7 @@ pub(crate) fn encode_batch<'e>(
     crc
 }
 
-/// Makes room for all rows at once, and fills it.
+/// Appends the rows of `entries`, growing the buffer only once.
 fn encode_entry_rows<'e>(buffer: &mut Vec<u8>, entries: impl Iterator<Item = &'e Entry> + Clone) {
     let begin = buffer.len();
     let bytes = entries.clone().count().saturating_mul(ENTRY_ROW_BYTES as usize);
@@ -180,7 +186,7 @@ fn encode_entry_rows<'e>(buffer: &mut Vec<u8>, entries: impl Iterator<Item = &'e
     }
 }
 
-/// Appends a batch of one link, seal or close record, which hold no entries.
+/// Appends a batch that contains only a link, seal or close record. Returns the CRC of its header.
 pub(crate) fn encode_control(
     buffer: &mut Vec<u8>,
     context: BatchContext<'_>,

@@ -26,7 +26,7 @@ const SMALL_BYTES_MAX: u64 = 16 * 1024;
 /// Zeros are written only if they are expected to serve at least this many batches.
 const BATCHES_PER_FILL_MIN: u64 = 4;
 
-/// The latest batch has a weight of one in this many in the average size.
+/// The latest batch has a weight of `1 / AVERAGE_BATCHES` in the moving average of the size.
 const AVERAGE_BATCHES: u64 = 8;
 
 /// The pages of large batches are released in steps of this size, and at least as many stay for
@@ -80,7 +80,7 @@ impl BatchWriter {
         }
         if !self.file.as_ref().is_some_and(|file| Arc::ptr_eq(file, &target.file)) {
             self.file = Some(Arc::clone(&target.file));
-            // The page cache serves as well, whatever the reason for a failure is.
+            // If direct I/O is unavailable for any reason, the writer uses the page cache.
             self.direct = target.file.open_direct().ok();
             self.filled = if target.file.can_preallocate() { 0 } else { target.capacity };
             self.tail.clear();
@@ -140,7 +140,7 @@ impl BatchWriter {
         self.buffer.resize(skipped.saturating_add(length), 0);
         let sectors = self.buffer.get(skipped..).unwrap_or_default();
         if zeros_end > target.offset.saturating_add(bytes.len() as u64) {
-            // With its zeros, the write is a large one.
+            // The zeros make this a large write, so it goes through the page cache.
             return write_all_at(&*target.file, sectors, begin).map(|()| true);
         }
         match write_all_at(&**direct, sectors, begin) {

@@ -1,4 +1,8 @@
-//! Space: how much the log can take, and how it gets its next segment.
+//! Space accounting: how much the log can accept, and when it creates and removes segments.
+//!
+//! A batch is staged only if it fits in the active segment or in the spare, both of which are
+//! already allocated. A full disk therefore rejects an append at staging, instead of failing its
+//! write and poisoning the log.
 
 use std::sync::Arc;
 
@@ -14,32 +18,35 @@ use crate::preallocate::{
 use crate::segment::{SEGMENT_HEADER_BYTES, SegmentHeader};
 use crate::wal::Wal;
 
-/// Kept free of entries while there is no successor, so that votes can be recorded and prefixes
-/// dropped on a full disk. In small segments it is a sixteenth.
+/// The space in the active segment that entries cannot use while there is no spare, so that votes
+/// can be recorded and prefixes dropped on a full disk. It is limited to a sixteenth of the
+/// segment.
 const CONTROL_RESERVE_BYTES: u64 = 64 * 1024;
 
-/// What a segment of a given size can hold of batches with entries.
+/// The space for batches in an empty segment of `capacity` bytes.
 fn usable(capacity: u64) -> u64 {
     capacity.saturating_sub(SEGMENT_HEADER_BYTES + LINK_BYTES_MAX + SEAL_RESERVE_BYTES)
 }
 
 impl Wal {
-    /// The bytes that one more append may take, headers included, and be sure not to be refused.
+    /// The size of the largest append, including headers, for which there is currently space. It
+    /// counts a segment that does not exist yet if the disk has space for it.
     ///
-    /// An entry takes 18 bytes beside its payload, an append as a whole at most 512 more. On a
-    /// full disk this falls towards zero while appends without entries are still taken: what they
-    /// need is held in reserve.
+    /// Each entry takes 18 bytes in addition to its payload, and the append at most 512 more. On a
+    /// full disk, this falls to zero while appends without entries are still accepted, because
+    /// space is reserved for them.
     pub fn free_bytes(&self) -> u64 {
         self.free_bytes_with(|| self.creatable_bytes())
     }
 
-    /// The bytes that one more append may take and find their place in segments that are made
-    /// already: nothing that can fail before a byte is written has to happen first.
+    /// Like [`free_bytes`](Wal::free_bytes), but counts only existing segments. Staging an append
+    /// of this size does not depend on creating a segment, which could fail.
     pub fn prepared_bytes(&self) -> u64 {
         self.free_bytes_with(|| 0)
     }
 
-    /// The free bytes, if `to_make` says how many a segment has that does not exist yet.
+    /// Computes the free bytes. If there is no spare, `to_make` returns the usable size of a
+    /// segment that could be created.
     fn free_bytes_with(&self, to_make: impl FnOnce() -> u64) -> u64 {
         if self.poison.is_some() {
             return 0;
@@ -57,12 +64,12 @@ impl Wal {
         } else {
             beyond.saturating_sub(staged)
         };
-        // While a batch is being written the next one cannot be, so it must not be overfilled.
+        // The staged batch cannot be committed during a flush, so the append must fit into it.
         let waiting = if self.in_flight.is_some() { staged } else { 0 };
         room.min(self.options.batch_bytes_max.saturating_sub(waiting))
     }
 
-    /// The bytes that are left in the segment in use, for all appends to come.
+    /// The space that is left in the active segment after the staged batch.
     pub fn left_in_segment(&self) -> u64 {
         let staged = match self.staged.is_empty(self.last.index) {
             true => 0,
@@ -71,13 +78,15 @@ impl Wal {
         self.active.left().saturating_sub(staged)
     }
 
-    /// Whether there is a fresh segment, or space for one: a reset begins in one.
+    /// Whether there is a spare segment or disk space to create one. A reset needs an empty
+    /// segment.
     pub fn has_fresh_segment(&self) -> bool {
         self.spare.is_some() || self.creatable_bytes() > 0
     }
 
-    /// Like [`has_fresh_segment`](Wal::has_fresh_segment), but makes a small segment if a normal
-    /// one does not fit. The reset must follow, because large entries may not fit in that segment.
+    /// Like [`has_fresh_segment`](Wal::has_fresh_segment), but creates a small segment if a normal
+    /// one does not fit. The caller must then reset the log, because large entries may not fit in
+    /// that segment.
     #[doc(hidden)]
     pub fn prepare_reset(&mut self) -> bool {
         let small = (self.options.segment_bytes / 64).next_multiple_of(SEGMENT_BYTES_MIN);
@@ -87,18 +96,19 @@ impl Wal {
                 && self.create_spare(0, small).is_ok()
     }
 
-    /// Whether this log goes on in its last segment: the disk had no space for another.
+    /// Whether the active segment has no successor because the disk was too full to create one.
     pub fn is_last_segment(&self) -> bool {
         self.lacks_space && self.spare.is_none()
     }
 
-    /// Has [`take_job`](Wal::take_job) offer the next segment again, without waiting for a commit.
+    /// Makes [`take_job`](Wal::take_job) retry a failed segment creation without waiting for a
+    /// commit.
     pub fn retry_segment(&mut self) {
         self.is_creation_paused = false;
     }
 
-    /// Lets the next commit begin a new segment, so that all current entries can be removed from
-    /// the disk. Returns the number of that segment, or `None` if it is not ready.
+    /// Makes the next commit start a new segment, so that all current entries can later be removed
+    /// from the disk. Returns the sequence number of that segment, or `None` if it is not ready.
     #[doc(hidden)]
     pub fn seal_segment(&mut self) -> Option<u64> {
         let next = self.spare.as_ref().filter(|_| self.poison.is_none())?.sequence;
@@ -107,7 +117,8 @@ impl Wal {
         Some(next)
     }
 
-    /// Whether the files of all segments before this one have been removed.
+    /// Whether all segments before `sequence` are obsolete, and no removal is queued or in flight.
+    /// A removal job that failed or was dropped also counts as finished.
     #[doc(hidden)]
     pub fn has_removed_before(&self, sequence: u64) -> bool {
         self.segments.oldest_sequence() >= Some(sequence)
@@ -126,7 +137,8 @@ impl Wal {
         CONTROL_RESERVE_BYTES.min(self.active.capacity / 16)
     }
 
-    /// Makes sure that a batch of `bytes` has a place, making the successor here if it must be.
+    /// Ensures that a batch of `bytes` fits in the active segment or in the spare. Creates the
+    /// spare synchronously if necessary.
     pub(crate) fn ensure_space(
         &mut self,
         bytes: u64,
@@ -152,11 +164,12 @@ impl Wal {
         }
     }
 
-    /// Sees to it that [`prepared_bytes`](Wal::prepared_bytes) is at least `bytes`, as far as one
-    /// segment can provide that: makes the next one here and now if there is none.
+    /// Creates the spare segment synchronously if there is none and
+    /// [`prepared_bytes`](Wal::prepared_bytes) is less than `bytes`. One segment may still provide
+    /// less than `bytes`.
     ///
-    /// After [`AppendError::Successor`] or [`AppendError::NoSpace`] the log is as before, and the
-    /// call may be repeated.
+    /// After [`AppendError::Successor`] or [`AppendError::NoSpace`], the contents of the log are
+    /// unchanged and the call may be retried.
     pub fn prepare(&mut self, bytes: u64) -> Result<(), AppendError> {
         if let Some(failure) = &self.poison {
             return Err(AppendError::Poisoned(failure.clone()));
@@ -172,7 +185,7 @@ impl Wal {
         if self.spare.is_some() {
             return Ok(());
         }
-        // What nothing needs any more may be just what is missing.
+        // Obsolete segments are removed first, because the new segment may need their space.
         let remove = self.new_remove(self.garbage.clone());
         remove.run(Pace::AtOnce).map_err(AppendError::Successor)?;
         self.garbage.clear();
@@ -197,7 +210,8 @@ impl Wal {
         }
     }
 
-    /// Ends what a job is making, or takes what it has made. Afterwards nobody is making anything.
+    /// Cancels the pending segment creation, or adopts its segment if the job has already renamed
+    /// it. Afterwards, no job can add a segment to the directory.
     fn cancel_reservation(&mut self) -> Result<(), Failure> {
         let Some(reservation) = self.reserved.take() else { return Ok(()) };
         match reservation.cancel() {
@@ -239,20 +253,24 @@ impl Wal {
         (create, reservation)
     }
 
-    /// Work to be run by the owner, on any thread, at any time, and brought back with
-    /// [`finish_job`](Wal::finish_job): making the next segment, removing those that are needed
-    /// no more. If it is never run, the log makes its segments itself when it needs them.
+    /// Returns pending background work: creating the next segment or removing obsolete ones.
     ///
-    /// The directory stays locked until the job is run or dropped, also beyond the log's own end.
+    /// The owner may run the job on any thread and at any time, and passes the result to
+    /// [`finish_job`](Wal::finish_job). If jobs are never run, the log creates segments
+    /// synchronously when it needs them.
+    ///
+    /// The directory stays locked until the job is run or dropped, even if the log is dropped
+    /// first.
     pub fn take_job(&mut self) -> Option<Job> {
         if self.poison.is_some() {
             return None;
         }
-        // What the log writes to next comes first, unless there is no space for it.
+        // Creating the next segment has priority. If that fails for lack of space, creation is
+        // paused and the removal runs.
         if let Some(create) = self.take_create_job() {
             return Some(create);
         }
-        // One removal at a time: on a slow disk they would gather.
+        // Only one removal is in flight at a time, so that jobs do not accumulate on a slow disk.
         if self.garbage.is_empty() || Arc::strong_count(&self.removals) > 1 {
             return None;
         }
@@ -260,7 +278,7 @@ impl Wal {
         Some(Job::remove(self.new_remove(sequences)))
     }
 
-    /// Whether [`take_job`](Wal::take_job) may have work to hand out.
+    /// Whether [`take_job`](Wal::take_job) may return a job.
     pub(crate) fn has_job(&self) -> bool {
         let is_creating = self.reserved.as_ref().is_some_and(Reservation::is_shared);
         let needs_spare = self.spare.is_none() && !is_creating && !self.is_creation_paused;
@@ -271,7 +289,8 @@ impl Wal {
         if self.reserved.as_ref().is_some_and(Reservation::is_shared) {
             return None;
         }
-        // The report of a job may have been dropped; what it has made is there all the same.
+        // The job or its `JobDone` may have been dropped. If the job created the segment, the log
+        // adopts it here.
         self.cancel_reservation().ok()?;
         if self.spare.is_some() || self.is_creation_paused {
             return None;
@@ -281,10 +300,10 @@ impl Wal {
         Some(Job::create(create))
     }
 
-    /// Takes back a job that was run.
+    /// Applies the result of a job.
     ///
-    /// A disk without space is no error here: [`free_bytes`](Wal::free_bytes) tells, and the job is
-    /// offered again after the next commit. After [`WalError::Job`] the log itself is unharmed.
+    /// A full disk is not an error here: [`free_bytes`](Wal::free_bytes) reflects it, and the job
+    /// is offered again after the next commit. The log remains usable after [`WalError::Job`].
     pub fn finish_job(&mut self, done: JobDone) -> Result<(), WalError> {
         let (reservation, result) = match done.outcome {
             JobOutcome::Removed(result) => {
@@ -293,7 +312,7 @@ impl Wal {
             }
             JobOutcome::Made { reservation, result } => (reservation, result),
         };
-        // Of a reservation that was taken back, the log knows already what became of it.
+        // If the log has cancelled this reservation, it handled the outcome at that time.
         if !self.reserved.as_ref().is_some_and(|reserved| reserved.is_same(&reservation)) {
             return Ok(());
         }

@@ -1,10 +1,24 @@
-//! Committing: what is staged becomes one batch, one write, one fdatasync.
+//! Group commit: writes the staged changes as one batch, with one write and one `fdatasync`.
 //!
-//! The work is split so that the owner chooses where the disk is waited for. `begin_commit`
-//! encodes and hands out a [`Flush`], which can be run on any thread; `finish_commit` takes it
-//! back. In between the owner stages and reads as always, and what it stages goes into the next
-//! batch. `commit` does all three in place. One flush is out at a time, so everything before a
-//! batch is durable when the batch is written, and its header may say so.
+//! A commit has three steps, so that the owner can choose which thread waits for the disk:
+//!
+//! 1. [`Wal::begin_commit`] encodes the batch and returns a [`Flush`]. If the batch needs a new
+//!    segment, the flush first seals the active one, with an additional write and sync.
+//! 2. [`Flush::run`] writes and syncs, on any thread. Meanwhile the owner can read, and can stage
+//!    changes for the next batch.
+//! 3. [`Wal::finish_commit`] advances the durable position and updates the index.
+//!
+//! [`Wal::commit`] runs all three steps on the calling thread.
+//!
+//! # Crash safety
+//!
+//! At most one flush is in flight, and a failed flush poisons the log. With [`Fsync::Always`], all
+//! earlier flushes are therefore durable when a flush starts, and the header of its first batch
+//! records that. If recovery finds such a header after an invalid batch, that batch was durable, so
+//! it is corrupt and not torn.
+//!
+//! Segments become obsolete only in step 3, when the prefix or reset record that releases them is
+//! durable. A crash therefore never leaves a log that needs a removed segment.
 
 use std::sync::{Arc, Mutex, Weak};
 
@@ -23,29 +37,30 @@ use crate::segment::segment_name;
 use crate::staged::Staged;
 use crate::wal::{Wal, reading_view};
 
-/// Bytes on their way to the disk: run it, and bring it back with
+/// The pending disk I/O of a commit. Call [`run`](Flush::run), and pass the result to
 /// [`Wal::finish_commit`](crate::Wal::finish_commit).
 #[derive(Debug)]
 #[must_use = "what is staged becomes durable only by running the flush and finishing the commit"]
 pub struct Flush {
     work: FlushPlan,
     writer: Arc<Mutex<BatchWriter>>,
-    /// Nobody may open the log, and read where it ends, while something may still be written.
+    /// Keeps the directory locked, so that no other owner can recover the log while this flush may
+    /// still write to it.
     lock: Arc<Lock>,
 }
 
-/// A flush that was run.
+/// The result of [`Flush::run`], to be passed to [`Wal::finish_commit`].
 #[derive(Debug)]
 #[must_use = "the log makes no progress until the finished flush is returned to it"]
 pub struct FlushDone {
     work: FlushPlan,
     result: Result<(), Failure>,
-    /// Tells whose flush it was: every log that is created or opened has a lock of its own.
+    /// Identifies the log that began the flush, because every [`Wal`] has its own lock object.
     lock: Weak<Lock>,
 }
 
 impl Flush {
-    /// Writes and syncs. It stops at the first failure: nothing is retried.
+    /// Performs the writes and syncs. It stops at the first failure and does not retry.
     pub fn run(self) -> FlushDone {
         let result = self.work.run(&self.writer);
         FlushDone { work: self.work, result, lock: Arc::downgrade(&self.lock) }
@@ -53,11 +68,13 @@ impl Flush {
 }
 
 impl Wal {
-    /// Makes everything staged durable, as one batch, with one write and one fdatasync.
+    /// Makes all staged changes durable as one batch, with one write and one `fdatasync`. Returns
+    /// the ticket up to which all changes are durable.
     ///
-    /// With nothing staged it makes no system call. After a failure the log is poisoned: nothing
-    /// is retried, and whether the batch is durable is not known before the log is opened again.
-    /// Fails with [`WalError::InFlight`] while a flush is out.
+    /// If nothing is staged, it makes no system call. A failed write or sync poisons the log and is
+    /// not retried. Whether the batch is durable is then unknown until the log is reopened.
+    ///
+    /// Fails with [`WalError::InFlight`] while a flush is in flight.
     pub fn commit(&mut self) -> Result<Ticket, WalError> {
         self.check_poison()?;
         if self.in_flight.is_some() {
@@ -67,7 +84,7 @@ impl Wal {
         Ok(self.durable_ticket)
     }
 
-    /// Commits in place.
+    /// Commits on the calling thread. No flush may be in flight.
     pub(crate) fn flush(&mut self) -> Result<(), Failure> {
         match self.begin() {
             Some(flush) => self.finish(flush.run()),
@@ -75,21 +92,21 @@ impl Wal {
         }
     }
 
-    /// Encodes everything staged for a flush that is run elsewhere. `None` if nothing is staged,
-    /// or while another flush is out.
+    /// Encodes the staged changes and returns a flush, which can run on any thread. Returns `None`
+    /// if nothing is staged or another flush is in flight.
     pub fn begin_commit(&mut self) -> Result<Option<Flush>, WalError> {
         self.check_poison()?;
         if self.in_flight.is_some() { Ok(None) } else { Ok(self.begin()) }
     }
 
-    /// Takes a flush back, and returns the ticket up to which everything is durable now. If it
-    /// failed, the log is poisoned.
+    /// Completes a commit, and returns the ticket up to which all changes are now durable. If the
+    /// flush failed, the log is poisoned.
     ///
-    /// Fails with [`WalError::ForeignFlush`], and changes nothing, if the flush is another log's:
-    /// that its bytes are durable says nothing about those that are on their way here.
+    /// Fails with [`WalError::ForeignFlush`], and changes nothing, if the flush belongs to another
+    /// log. Accepting it would report this log's batch as durable before it was synced.
     pub fn finish_commit(&mut self, done: FlushDone) -> Result<Ticket, WalError> {
         self.check_poison()?;
-        // A log hands out one flush at a time, so one of its own is the one that is out.
+        // A log has at most one flush in flight, so a flush with this log's lock is that flush.
         if self.in_flight.is_none() || !Weak::ptr_eq(&done.lock, &Arc::downgrade(&self.lock)) {
             return Err(WalError::ForeignFlush);
         }
@@ -97,7 +114,7 @@ impl Wal {
         Ok(self.durable_ticket)
     }
 
-    /// Whether a flush is out.
+    /// Whether a flush is in flight.
     pub fn is_committing(&self) -> bool {
         self.in_flight.is_some()
     }
@@ -152,8 +169,9 @@ impl Wal {
         work
     }
 
-    /// Before files may be removed, what makes them dispensable must be durable, whatever the
-    /// options say.
+    /// Adds syncs of all unsynced segments and of the active one. Even with [`Fsync::UnsafeNever`],
+    /// a prefix or reset record and all data before it must be durable before segments are removed.
+    /// A close record has the same requirement.
     fn plan_sync_of_all(&mut self, work: &mut FlushPlan) {
         if self.options.fsync == Fsync::Always {
             return;
@@ -165,10 +183,11 @@ impl Wal {
         self.active.before = Before::Synced;
     }
 
-    /// Seals the segment in use and goes on in its successor.
+    /// Seals the active segment and makes the spare segment active.
     ///
-    /// The seal is durable before anything is written behind it: it promises that there is a
-    /// successor, and the successor's link promises that the seal is there.
+    /// The spare is already durable, so recovery can rely on a sealed segment having a successor.
+    /// With [`Fsync::Always`], the seal is synced before the successor is written, so the
+    /// successor's link proves that the seal was durable.
     fn rotate(&mut self, work: &mut FlushPlan) {
         assert!(self.spare.is_some(), "a batch was staged without a segment to put it into");
         let Some(spare) = self.spare.take() else { return };
@@ -186,7 +205,7 @@ impl Wal {
         if self.options.fsync == Fsync::UnsafeNever {
             let (file, path) = (Arc::clone(&self.active.file), Arc::clone(&self.active.path));
             self.unsynced.push((file, path));
-            // Each of them is an open file.
+            // Each unsynced segment holds a file descriptor, so their number is limited.
             if self.unsynced.len() > OPEN_FILES_MAX {
                 let (file, path) = self.unsynced.remove(0);
                 work.steps.push(FlushStep::Sync { file, path });
@@ -219,7 +238,8 @@ impl Wal {
         Ok(())
     }
 
-    /// Brings what readers see up to what was written.
+    /// Updates the index with a batch that has been written, queues obsolete segments for removal,
+    /// and publishes the result to readers.
     fn note_written(&mut self, in_flight: &InFlight) {
         let InFlight { staged, offset, count, .. } = in_flight;
         let log_state = &self.active.log_state;
@@ -244,8 +264,8 @@ impl Wal {
         self.publish(staged);
     }
 
-    /// Lets go of the oldest recent entries beyond what the options grant; those above `written`
-    /// are in no segment yet.
+    /// Evicts the oldest entries from `recent` until it fits in `cache_bytes`. Entries after index
+    /// `written` and staged entries are kept, because they are not in a segment yet.
     fn evict(&mut self, written: u64) {
         let staged = self.staged.first;
         let is_written = |oldest: &&Entry| oldest.index <= written && oldest.index < staged;
@@ -262,14 +282,14 @@ impl Wal {
         self.recent_bytes = left;
     }
 
-    /// Commits what is staged and ends the log with a record that says that nothing was in
-    /// flight, so that the next opening can tell a damaged end from a torn one.
+    /// Commits the staged changes and appends a close record. The record proves that the last batch
+    /// was durable, so the next recovery can distinguish its corruption from a torn write.
     ///
-    /// Fails with [`WalError::InFlight`] while a flush is out.
+    /// Fails with [`WalError::InFlight`] while a flush is in flight.
     pub fn close(mut self) -> Result<(), WalError> {
         let _ = self.commit()?;
-        // A log that was just opened and closed again shall not grow, and a full segment is not
-        // worth a new one for this.
+        // The record is omitted if the log already ends with one, so that reopening does not grow
+        // the log. It is also omitted if it would need a new segment.
         if self.active.is_closed || self.active.left() < 64 {
             return Ok(());
         }

@@ -1,9 +1,16 @@
-//! A log shared by many threads: one thread commits, and takes along everything that was appended
-//! while its last fdatasync ran. There is no timer: an idle log commits at once, a busy one groups
-//! by itself.
+//! Group commit for a log that is shared between threads.
+//!
+//! Writers stage their appends under a mutex. The committing thread runs one flush at a time
+//! without the mutex, and each batch contains everything that was staged during the previous flush.
+//! There is no timer: an idle log commits immediately, and batches grow with the load. A second
+//! thread, the segment thread, creates and removes segment files.
 //!
 //! A blocking durable write that finds the committing thread idle runs the flush on its own thread.
-//! That saves a lone writer two thread switches for each sync.
+//! That saves a single writer two context switches per sync.
+//!
+//! A writer is acknowledged only when the log's durable ticket has reached its own, which happens
+//! after the sync has returned. If a flush fails or a thread panics, the log is poisoned and all
+//! waiters are woken with that error.
 
 use std::collections::VecDeque;
 use std::io;
@@ -22,12 +29,13 @@ use crate::preallocate::Job;
 use crate::sync::{locked, wait};
 use crate::wal::Wal;
 
-/// An append that comes this near to the end of a segment waits for the successor that is being
-/// made. It is what the log keeps for records without entries while it has no successor; in small
-/// segments that is a sixteenth.
+/// An append with entries that would leave less than this in the active segment waits for the next
+/// segment to be created. It matches the space that `capacity` reserves for control records, and is
+/// likewise limited to a sixteenth of the segment.
 const NEAR_END_BYTES: u64 = 64 * 1024;
 
-/// Owns a [`Wal`] together with a thread that commits it and one that makes segments ahead.
+/// Shares a [`Wal`] between threads. It runs one background thread that commits, and one that
+/// preallocates and removes segments.
 ///
 /// [`open`](Committer::open), [`append_durable`](Committer::append_durable),
 /// [`reader`](Committer::reader) and [`drop_prefix_durable`](Committer::drop_prefix_durable) are
@@ -35,12 +43,12 @@ const NEAR_END_BYTES: u64 = 64 * 1024;
 /// control over terms, metadata and truncation.
 ///
 /// A ticket completes only when a sync that *started* after its bytes were written has returned.
-/// After a failure every waiter, present and future, is told the same cause.
+/// After a failure, all current and future waiters receive the same error.
 #[derive(Debug)]
 pub struct Committer {
     pub(crate) shared: Arc<Shared>,
     threads: Vec<JoinHandle<()>>,
-    /// Kept so that short-lived readers do not copy the segment index again and again.
+    /// The cached reader, so that short-lived readers do not each copy the segment index.
     pub(crate) reader: OnceLock<Reader>,
     pub(crate) recovery: Option<Recovery>,
 }
@@ -50,14 +58,15 @@ pub(crate) struct Shared {
     state: Mutex<State>,
     /// The directory of the log, for errors.
     pub(crate) path: String,
-    /// The committing thread waits here for something to commit.
+    /// The queue of asynchronous appends. The committing thread sleeps on it while it is idle.
     pub(crate) inbox: Arc<Inbox>,
-    /// An observer is told of commits on the committing thread, so callers must not commit.
+    /// Whether there is an observer. It must see every flush on the committing thread, so writers
+    /// must not run flushes themselves.
     is_observed: bool,
-    /// Callers wait here for their batch, those of even and of odd ones apart, so that a batch
-    /// that completes does not wake those of the next.
+    /// Writers wait here for their batch. Even and odd batches use separate condition variables, so
+    /// that the completion of a batch does not wake the writers of the next one.
     done: [Condvar; 2],
-    /// Callers whose append belongs into the next segment wait here until it is made.
+    /// Writers whose append needs the next segment wait here until it is created.
     made: Condvar,
 }
 
@@ -68,18 +77,18 @@ pub(crate) struct State {
     batch: u64,
     /// The newest ticket in the batch that is being written.
     writing: Option<Ticket>,
-    /// The committing thread sleeps, and nobody has called it yet.
+    /// Whether the committing thread is asleep and has not been notified yet.
     is_idle: bool,
     is_stopping: bool,
-    /// Asynchronous appends that are staged: their tickets, which ascend, and their indexes.
+    /// The ticket, index and reply of each staged asynchronous append, in ticket order.
     staged: VecDeque<(Ticket, u64, Reply)>,
-    /// Asynchronous appends that failed, until the mutex is released to complete their futures.
+    /// Rejected asynchronous appends. Their futures are completed after the mutex is released.
     rejected: Vec<(AppendError, Reply)>,
-    /// Asynchronous appends wait in the inbox for the next batch or the next segment.
+    /// Whether asynchronous appends are waiting in the inbox for the next batch or segment.
     has_backlog: bool,
 }
 
-/// What the committing thread tells its observer.
+/// The result of a commit, as passed to the observer of [`Committer::start`].
 pub type CommitOutcome = Result<Ticket, WalError>;
 
 impl Shared {
@@ -92,11 +101,12 @@ impl Shared {
         if batch.is_multiple_of(2) { even } else { odd }
     }
 
-    /// Lets `act` do something to the log, and wakes whoever waits for what came of it.
+    /// Runs `act` on the log, and wakes all waiters if it changed the durable ticket, the poison
+    /// state or the presence of a spare segment. Returns `None` if the committer has stopped.
     ///
-    /// Not only the committing thread makes tickets durable: staging commits in place when a batch
-    /// is full, and what cuts away everything staged leaves nothing to be written. Staging can also
-    /// create the next segment in place, and then no job reports it.
+    /// These can change outside the background threads. Staging commits a full batch synchronously
+    /// and may create the next segment itself, and a truncation of all staged entries makes their
+    /// tickets durable without a flush.
     pub(crate) fn act<T>(&self, state: &mut State, act: impl FnOnce(&mut Wal) -> T) -> Option<T> {
         let wal = state.wal.as_mut()?;
         let awaited = |wal: &Wal| (wal.durable_ticket(), wal.poison.is_some(), wal.spare.is_some());
@@ -109,8 +119,9 @@ impl Shared {
         Some(result)
     }
 
-    /// Lets go of the state and calls the committing thread, in this order: called while the
-    /// mutex is taken, it would wake only to sleep again. One caller calls for all.
+    /// Releases the mutex, and then wakes the committing thread if it is idle. In the opposite
+    /// order, the thread would wake only to block on the mutex. Clearing `is_idle` saves later
+    /// writers a redundant notification.
     pub(crate) fn release(&self, mut state: MutexGuard<'_, State>) {
         let is_idle = std::mem::take(&mut state.is_idle);
         drop(state);
@@ -137,7 +148,8 @@ impl Shared {
                 return (state, Err(AppendError::Stopped));
             };
             let append = build(wal.last());
-            // A poisoned log refuses at once; what it waits for may never come back.
+            // A poisoned log rejects the append immediately, because the flush or job that the
+            // append would wait for may never finish.
             let is_poisoned = wal.poison.is_some();
             if !is_poisoned && wal.awaits_successor(&append.entries, append.reset) {
                 state = wait(&self.made, state);
@@ -153,7 +165,8 @@ impl Shared {
         }
     }
 
-    /// Makes a ticket durable that the caller has just staged.
+    /// Blocks until a ticket that the caller has just staged is durable. If the committing thread
+    /// is idle and there is no observer, the flush runs on the calling thread.
     pub(crate) fn commit<'s>(
         &'s self,
         mut state: MutexGuard<'s, State>,
@@ -167,7 +180,7 @@ impl Shared {
             self.release(state);
             return self.wait(self.lock(), ticket);
         };
-        // Other callers need not wake the committing thread during the flush. This one does so
+        // Other writers need not wake the committing thread during the flush. This thread wakes it
         // afterwards if there is work.
         state.is_idle = false;
         let panic_guard = PanicGuard { shared: self };
@@ -274,12 +287,11 @@ impl State {
 }
 
 impl Wal {
-    /// Whether an append should wait for the segment that a job is making, or will be as soon as
-    /// the flush that is out has returned.
+    /// Whether an append should wait for the next segment, which a job is creating or will create
+    /// after the flush in flight.
     ///
-    /// Without waiting the log would take the reservation from the job and make the segment itself:
-    /// all that the job has written would be written again, and everyone would stand still
-    /// meanwhile.
+    /// Otherwise, staging would cancel the job and create the segment synchronously. That would
+    /// repeat the job's work and block all writers on the mutex.
     fn awaits_successor(&self, entries: &[Entry], reset: Option<Position>) -> bool {
         let is_coming = match &self.reserved {
             Some(reservation) => reservation.is_shared(),
@@ -296,13 +308,14 @@ impl Wal {
 }
 
 impl Committer {
-    /// Takes over a log and starts its two threads.
+    /// Takes ownership of a log and starts the two background threads.
     pub fn new(wal: Wal) -> io::Result<Committer> {
         Committer::spawn(wal, None::<fn(CommitOutcome)>)
     }
 
-    /// Takes over a log. `observer` is called on the committing thread after every commit, for
-    /// callers that do not wait but want to be told; it must not call back into the committer.
+    /// Like [`new`](Committer::new), but calls `observer` on the committing thread after every
+    /// flush, for programs that prefer a notification to blocking. The observer must not call the
+    /// committer.
     pub fn start(
         wal: Wal,
         observer: impl FnMut(CommitOutcome) + Send + 'static,
@@ -346,9 +359,11 @@ impl Committer {
         Ok(committer)
     }
 
-    /// Stages what `build` makes of the last position in the log, which no other caller can move
-    /// meanwhile. If it has to wait, for the disk to catch up or for the next segment, `build` is
-    /// called again.
+    /// Stages the append that `build` returns, and returns its ticket.
+    ///
+    /// `build` receives the last position of the log and runs under the mutex, so no other writer
+    /// can change that position. If the append must wait for a flush or for the next segment,
+    /// `build` is called again afterwards.
     ///
     /// The append is **not durable** when this returns. Pass the ticket to
     /// [`wait`](Committer::wait), or use [`append_durable`](Committer::append_durable).
@@ -358,14 +373,17 @@ impl Committer {
         staged.map(|(ticket, _)| ticket)
     }
 
-    /// Waits until everything up to a ticket is durable.
+    /// Blocks until all changes up to and including `ticket` are durable.
     pub fn wait(&self, ticket: Ticket) -> Result<(), WalError> {
         self.shared.wait(self.shared.lock(), ticket)
     }
 
-    /// Looks at the log, or stages more than [`append`](Committer::append) can: a prefix removal,
-    /// whose ticket can be [waited](Committer::wait) for. All writers wait meanwhile, so read
-    /// entries with a [`reader`](Committer::reader) instead. `None` if the committer was stopped.
+    /// Runs a closure with exclusive access to the log. Returns `None` if the committer has
+    /// stopped.
+    ///
+    /// Use it to inspect the log, or to stage a prefix removal and then [`wait`](Committer::wait)
+    /// for its ticket. The closure blocks all writers, so read entries with a
+    /// [`reader`](Committer::reader) instead.
     pub fn with<T>(&self, look: impl FnOnce(&mut Wal) -> T) -> Option<T> {
         let mut state = self.shared.lock();
         let seen = self.shared.act(&mut state, look);
@@ -373,7 +391,7 @@ impl Committer {
         seen
     }
 
-    /// Commits what is staged or queued, ends the threads, and gives the log back. Its readers
+    /// Commits all staged and queued appends, stops the threads, and returns the log. Its readers
     /// continue to work until it is closed or dropped.
     pub fn stop(mut self) -> Result<Wal, WalError> {
         self.join();
@@ -385,14 +403,15 @@ impl Committer {
     fn join(&mut self) {
         self.shared.lock().is_stopping = true;
         self.shared.wake_everyone();
-        // A waker that owns the committer can drop it on the committing thread, which cannot wait
-        // for itself. Both threads end when they find the log gone.
+        // A waker that owns the committer can drop it on the committing thread, which cannot join
+        // itself. The threads are then detached, and exit when they find that the log is gone.
         if self.threads.iter().any(|it| it.thread().id() == thread::current().id()) {
             self.threads.clear();
         }
-        // The committing thread ends first: it holds the other one's orders.
+        // The committing thread is joined first. It owns the sender of the job channel, and the
+        // segment thread exits only when that channel closes.
         while let Some(thread) = self.threads.pop() {
-            // A thread that panicked has printed why, and has left the log as after a crash.
+            // A panic has already been printed, and `PanicGuard` has poisoned the log.
             let _ = thread.join();
         }
     }
@@ -406,8 +425,8 @@ impl Drop for Committer {
     }
 }
 
-/// Poisons the log if the thread that holds it panics: nobody would ever wake those who wait, and
-/// what the log has in memory may be half done.
+/// Poisons the log and wakes all waiters if the current thread panics. The in-memory state may be
+/// inconsistent after a panic, and the waiters would otherwise block forever.
 struct PanicGuard<'s> {
     shared: &'s Shared,
 }
@@ -446,7 +465,7 @@ impl Drop for ReplyGuard<'_> {
     }
 }
 
-/// The committing thread.
+/// The main loop of the committing thread.
 fn commit_all(
     shared: &Shared,
     mut observer: Option<impl FnMut(CommitOutcome)>,
@@ -489,13 +508,14 @@ fn commit_all(
     }
 }
 
-/// The thread that makes segments ahead and removes old ones.
+/// The main loop of the segment thread, which preallocates segments and removes obsolete ones.
 fn run_jobs(shared: &Shared, orders: &Receiver<Job>) {
     for job in orders {
         let done = job.run();
         let mut state = shared.lock();
-        // A poisoned log has told everyone by itself. Any other failure costs time only: the log
-        // makes its segment itself, and what was not removed goes at the next opening.
+        // The result can be ignored. If the job poisoned the log, `act` wakes the waiters. After
+        // any other failure, the log creates the segment on demand, or removes the obsolete files
+        // after it is reopened.
         if shared.act(&mut state, |wal| wal.finish_job(done)).is_none() {
             return;
         }

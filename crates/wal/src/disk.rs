@@ -1,8 +1,8 @@
-//! The seam between the log and whatever keeps its bytes.
+//! The storage interface of the log.
 //!
-//! Everything that this crate does to storage goes through [`Disk`] and [`File`], so that a test
-//! can put a disk there that loses, tears and refuses exactly what it wants. The production disk
-//! is [`RealDisk`](crate::RealDisk); the simulated one stands behind the feature `sim`.
+//! All storage I/O of this crate goes through [`Disk`] and [`File`], so that tests can substitute a
+//! disk that injects lost writes, torn writes and I/O errors. [`RealDisk`](crate::RealDisk) is the
+//! production implementation, and the `sim` feature provides a simulated one.
 
 use std::any::Any;
 use std::fmt;
@@ -14,13 +14,13 @@ use rustix::io::Errno;
 
 /// One directory of files.
 ///
-/// Names are plain file names without separators. Nothing that changes a name (`create`, `rename`,
-/// `rename_new`, `remove`) is durable before [`Disk::sync`] has returned.
+/// Names are plain file names without separators. A change to the directory (`create`, `rename`,
+/// `rename_new`, `remove`) is guaranteed to be durable only after [`Disk::sync`] has returned.
 pub trait Disk: Send + Sync + fmt::Debug {
-    /// The names of all files in the directory, sorted; subdirectories are left out.
+    /// The sorted names of all files in the directory, excluding subdirectories.
     fn list(&self) -> io::Result<Vec<String>>;
 
-    /// The names of all subdirectories, sorted. A disk that holds a log alone has none.
+    /// The sorted names of all subdirectories. The default implementation returns none.
     fn subdirectories(&self) -> io::Result<Vec<String>> {
         Ok(Vec::new())
     }
@@ -34,8 +34,8 @@ pub trait Disk: Send + Sync + fmt::Debug {
     /// Opens an existing file for reading and writing.
     fn open(&self, name: &str) -> io::Result<Box<dyn File>>;
 
-    /// Opens, to read it, a file that nobody writes to while the lock of the directory is held. A
-    /// disk may have a faster way for such a file.
+    /// Opens a file for reading. The file must not be modified while the directory lock is held,
+    /// which lets an implementation use a faster access method.
     fn open_sealed(&self, name: &str) -> io::Result<Box<dyn File>> {
         self.open(name)
     }
@@ -43,7 +43,7 @@ pub trait Disk: Send + Sync + fmt::Debug {
     /// Creates a file that must not exist yet.
     fn create(&self, name: &str) -> io::Result<Box<dyn File>>;
 
-    /// Identifies the file that the path of this name leads to now.
+    /// Returns the identity of the file that `name` currently refers to.
     ///
     /// Fails with [`io::ErrorKind::Unsupported`] if the disk cannot tell files apart.
     fn file_id(&self, name: &str) -> io::Result<FileId> {
@@ -54,48 +54,51 @@ pub trait Disk: Send + Sync + fmt::Debug {
     /// Renames a file, replacing the target if there is one.
     fn rename(&self, from: &str, to: &str) -> io::Result<()>;
 
-    /// Renames a file to a name that is free.
+    /// Renames a file without replacing an existing one.
     ///
-    /// Fails with [`io::ErrorKind::AlreadyExists`], and changes nothing, if it is taken.
+    /// Fails with [`io::ErrorKind::AlreadyExists`], and changes nothing, if `to` exists.
     fn rename_new(&self, from: &str, to: &str) -> io::Result<()>;
 
     /// Removes a file. Open handles stay usable.
     fn remove(&self, name: &str) -> io::Result<()>;
 
-    /// Removes a large file that nobody needs any more, so that syncs of other files do not have to
-    /// wait until all of its space is free. It may take long, and handles that are open may find
-    /// the file shorter than it was. Who finds its name, also after a power cut, finds all of it.
+    /// Removes a large file and frees its space in steps, so that syncs of other files are not
+    /// delayed until all of it is freed.
+    ///
+    /// This may take a long time, and open handles may see the file shrink. The file is never
+    /// truncated while it has its name, so even after a power failure it is either complete or
+    /// absent.
     fn remove_gradually(&self, name: &str) -> io::Result<()> {
         self.remove(name)
     }
 
-    /// Announces a read of a file, so that the medium can serve several reads at the same time. It
-    /// does not wait for the data, and an implementation may ignore it.
+    /// Hints that a range of a file will be read soon, so that the device can serve several reads
+    /// in parallel. It does not wait for the data, and an implementation may ignore it.
     fn read_ahead(&self, name: &str, offset: u64, bytes: u64) {
         let _ = (name, offset, bytes);
     }
 
-    /// How many files a reader of many files may keep open between its reads.
+    /// The maximum number of idle files that a reader of many files may keep open.
     fn idle_files_max(&self) -> usize {
         0
     }
 
-    /// Makes all changes of names durable: fsync of the directory.
+    /// Makes all changes to the directory durable (`fsync` of the directory).
     fn sync(&self) -> io::Result<()>;
 
-    /// Takes an exclusive lock, creating its file when missing.
+    /// Takes an exclusive lock on the file `name`, which is created if it is missing.
     ///
-    /// Fails with [`io::ErrorKind::WouldBlock`] if another holder, in any process, has it. The
-    /// lock is given back when the returned guard is dropped, and when the process dies.
+    /// Fails with [`io::ErrorKind::WouldBlock`] if the lock is already held, in this or another
+    /// process. The lock is released when the returned guard is dropped or the process exits.
     fn lock(&self, name: &str) -> io::Result<Lock>;
 
-    /// The disk of a subdirectory, created, and its name made durable, when missing.
+    /// Opens a subdirectory. If it is missing, it is created and its name is made durable.
     fn subdirectory(&self, name: &str) -> io::Result<Arc<dyn Disk>>;
 
-    /// Bytes that this process may still allocate here.
+    /// The free space that is available to this process, in bytes.
     fn room(&self) -> io::Result<u64>;
 
-    /// The full path of a name, for messages to people.
+    /// The full path of `name`, for use in messages.
     fn path(&self, name: &str) -> String;
 }
 
@@ -114,55 +117,57 @@ pub const DIRECT_ALIGNMENT: usize = 512;
 
 /// An open file. Offsets are absolute; there is no cursor.
 pub trait File: Send + Sync + fmt::Debug {
-    /// Reads up to `buffer.len()` bytes; fewer is legal, zero means the end of the file.
+    /// Reads up to `buffer.len()` bytes and returns their number. A short read is allowed, and zero
+    /// means the end of the file.
     fn read_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<usize>;
 
-    /// Fills `buffer` if that needs no wait for the disk, and returns whether it has done so.
+    /// Fills `buffer` if that is possible without waiting for the disk, and returns whether it did.
     fn read_cached(&self, buffer: &mut [u8], offset: u64) -> bool {
         let _ = (buffer, offset);
         false
     }
 
-    /// Writes up to `buffer.len()` bytes; fewer is legal.
+    /// Writes up to `buffer.len()` bytes and returns their number. A short write is allowed.
     fn write_at(&self, buffer: &[u8], offset: u64) -> io::Result<usize>;
 
-    /// Makes the contents durable, and of the metadata what is needed to read them: fdatasync.
+    /// Makes the contents durable, with the metadata that is needed to read them (`fdatasync`).
     fn sync_data(&self) -> io::Result<()>;
 
-    /// Makes contents and metadata durable: fsync.
+    /// Makes the contents and all metadata durable (`fsync`).
     fn sync_all(&self) -> io::Result<()>;
 
     /// The length in bytes.
     fn len(&self) -> io::Result<u64>;
 
-    /// Whether the file holds no byte at all.
+    /// Whether the length is zero.
     fn is_empty(&self) -> io::Result<bool> {
         Ok(self.len()? == 0)
     }
 
-    /// Cuts or extends the file; new bytes read as zeros.
+    /// Truncates or extends the file. New bytes read as zeros.
     fn set_len(&self, len: u64) -> io::Result<()>;
 
-    /// Takes the space for the first `bytes` of the file, which is at least that long afterwards:
-    /// writing them cannot fail for want of space. What they held, they hold still.
+    /// Allocates space for the first `bytes` bytes, and extends the file if it is shorter. Existing
+    /// contents are preserved, and later writes to that range cannot fail for lack of space.
     ///
-    /// Fails with [`io::ErrorKind::Unsupported`], and changes nothing, where the file system cannot
-    /// promise that.
+    /// Fails with [`io::ErrorKind::Unsupported`], and changes nothing, if the file system cannot
+    /// guarantee that.
     fn allocate(&self, bytes: u64) -> io::Result<()> {
         let _ = bytes;
         Err(io::ErrorKind::Unsupported.into())
     }
 
     /// Whether synced writes into space from [`allocate`](File::allocate) are durable and succeed
-    /// even on a full disk. If not, the log takes the space of a segment by writing zeros.
+    /// even on a full disk. If not, the log allocates a segment by writing zeros.
     ///
     /// The first call may sync the file, and must be made while it has no unsynced writes.
     fn can_preallocate(&self) -> bool {
         false
     }
 
-    /// Gives the file blocks of its own where it has holes or shares them with a copy, durably:
-    /// writing over them takes no space then. If space runs out, the rest stays as it is.
+    /// Durably allocates private blocks for the holes in the file and for the ranges that it shares
+    /// with a copy (reflink), so that overwriting them needs no free space. If the disk fills up,
+    /// the remaining ranges are left unchanged.
     fn unshare(&self) -> io::Result<()> {
         Ok(())
     }
@@ -171,12 +176,13 @@ pub trait File: Send + Sync + fmt::Debug {
     /// handle makes them durable. A write that is not aligned to [`DIRECT_ALIGNMENT`] may fail with
     /// [`io::ErrorKind::InvalidInput`].
     ///
-    /// Fails with [`io::ErrorKind::Unsupported`] if the file system has no such writes.
+    /// Fails with [`io::ErrorKind::Unsupported`] if the file system does not support direct I/O.
     fn open_direct(&self) -> io::Result<Box<dyn File>> {
         Err(io::ErrorKind::Unsupported.into())
     }
 
-    /// Forgets clean cached pages, so that the next read comes from the medium.
+    /// Evicts the file's clean pages from the page cache, so that the next read comes from the
+    /// device.
     fn drop_cache(&self) -> io::Result<()>;
 
     /// A hint that the bytes before `offset` will not be read soon. The default ignores it.
@@ -185,13 +191,13 @@ pub trait File: Send + Sync + fmt::Debug {
     }
 }
 
-/// A held lock; dropping it gives the lock back.
+/// A guard that releases a lock when it is dropped.
 pub struct Lock {
     _guard: Box<dyn Any + Send + Sync>,
 }
 
 impl Lock {
-    /// Wraps whatever must be dropped to give the lock back.
+    /// Wraps a value that releases the lock when it is dropped.
     pub fn new(guard: impl Any + Send + Sync) -> Lock {
         Lock { _guard: Box::new(guard) }
     }
@@ -241,23 +247,24 @@ pub fn write_all_at(file: &dyn File, buffer: &[u8], offset: u64) -> io::Result<(
     Ok(())
 }
 
-/// Whether the machine had no file descriptor or no memory left. That says nothing about the file,
-/// and may have passed the next time.
+/// Whether the error reports a lack of file descriptors or memory. Such an error does not indicate
+/// a problem with the file, and a retry may succeed.
 pub fn is_exhaustion(error: &io::Error) -> bool {
     let exhausted = [Errno::MFILE, Errno::NFILE, Errno::NOMEM].map(Errno::raw_os_error);
     error.raw_os_error().is_some_and(|code| exhausted.contains(&code))
 }
 
-/// Whether there was no space left: on the medium, in a quota, or under the limit of a file's size.
+/// Whether the error reports a full disk, an exceeded quota or an exceeded file size limit.
 pub fn is_no_space(error: &io::Error) -> bool {
     use io::ErrorKind::{FileTooLarge, QuotaExceeded, StorageFull};
     matches!(error.kind(), StorageFull | QuotaExceeded | FileTooLarge)
 }
 
-/// Repeats a call for as long as a signal interrupts it.
+/// Retries a call while it is interrupted by a signal (`EINTR`).
 ///
-/// An interrupted fsync has reported nothing about the data, so repeating it hides no failure.
-/// Any other error of an fsync must never be retried.
+/// An interrupted `fsync` has not reported a write error, so a retry hides no failure. Any other
+/// `fsync` error must not be retried: the kernel may have marked the unwritten pages as clean, and
+/// the retry would then succeed without writing them.
 pub fn uninterrupted<T>(mut call: impl FnMut() -> io::Result<T>) -> io::Result<T> {
     loop {
         match call() {

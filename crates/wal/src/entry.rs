@@ -1,22 +1,22 @@
-//! What goes into the log and comes out of it: positions, entries, metadata, appends, tickets.
+//! The data types of the log's API: positions, entries, metadata, appends and tickets.
 
 use bytes::Bytes;
 use thiserror::Error;
 
-/// The most bytes that one metadata record may hold.
+/// The maximum size of a metadata record, in bytes.
 pub const METADATA_MAX: usize = 64;
 
-/// The place of an entry: its index, and the term under which it was written.
+/// The index and term of an entry, which together identify it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Position {
-    /// Entries are numbered without gaps.
+    /// The index. Entries are numbered consecutively.
     pub index: u64,
-    /// Never falls from one entry to the next.
+    /// The term, which never decreases from one entry to the next.
     pub term: u64,
 }
 
 impl Position {
-    /// A position from its two parts.
+    /// Creates a position.
     pub const fn new(index: u64, term: u64) -> Position {
         Position { index, term }
     }
@@ -28,37 +28,41 @@ impl std::fmt::Display for Position {
     }
 }
 
-/// One entry.
+/// A log entry.
 ///
-/// The checksum is the CRC-32 (IEEE) of the payload alone, so that whoever encodes a payload
-/// computes it once and every copy, on this disk and elsewhere, can be compared with it.
+/// The checksum is the CRC-32 (IEEE) of the payload alone. It can therefore be computed once, when
+/// the payload is encoded, and then verify every copy on any disk or server.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Entry {
-    /// Its number.
+    /// The index of the entry.
     pub index: u64,
-    /// Its term.
+    /// The term of the entry.
     pub term: u64,
-    /// Opaque to the log.
+    /// An application-defined byte, which the log does not interpret.
     pub tag: u8,
     payload: Bytes,
-    /// CRC-32 of the payload. The two go together: a wrong checksum would be acknowledged, and
-    /// after a restart be damage that no payload can repair.
+    /// The CRC-32 of the payload. Both fields are private so that they stay consistent. An entry
+    /// with a wrong checksum would be acknowledged, and after a restart it would be corrupt and
+    /// impossible to repair.
     checksum: u32,
 }
 
 impl Entry {
-    /// An entry whose checksum is computed here.
+    /// Creates an entry and computes the checksum of its payload.
     pub fn new(index: u64, term: u64, tag: u8, payload: impl Into<Bytes>) -> Entry {
         let payload = payload.into();
         let checksum = crc32fast::hash(&payload);
         Entry { index, term, tag, payload, checksum }
     }
 
-    /// An entry whose checksum was computed before, by whoever encoded the payload or compared it
-    /// with the checksum that it came with.
+    /// Creates an entry with a checksum that the caller has already computed or verified.
     ///
-    /// It is believed: only a build with debug assertions compares the two, and panics if they
-    /// differ. An entry with a wrong checksum counts as damaged once the log is opened again.
+    /// The checksum is trusted. If it is wrong, the entry is reported as corrupt when it is read
+    /// from disk.
+    ///
+    /// # Panics
+    ///
+    /// Panics if debug assertions are enabled and the checksum does not match the payload.
     pub fn with_checksum(
         index: u64,
         term: u64,
@@ -75,22 +79,22 @@ impl Entry {
         Entry { index, term, tag, payload, checksum }
     }
 
-    /// The bytes, opaque to the log.
+    /// The payload, which the log does not interpret.
     pub fn payload(&self) -> &Bytes {
         &self.payload
     }
 
-    /// The bytes, without the rest.
+    /// Consumes the entry and returns its payload.
     pub fn into_payload(self) -> Bytes {
         self.payload
     }
 
-    /// CRC-32 of the payload.
+    /// The CRC-32 of the payload.
     pub fn checksum(&self) -> u32 {
         self.checksum
     }
 
-    /// Where the entry stands.
+    /// The index and term of the entry.
     pub fn position(&self) -> Position {
         Position { index: self.index, term: self.term }
     }
@@ -101,34 +105,34 @@ impl Entry {
         Append { entries: vec![entry], ..Append::default() }
     }
 
-    /// The payload's length as the format counts it.
+    /// The length of the payload in bytes.
     pub(crate) fn payload_bytes(&self) -> u64 {
         self.payload.len() as u64
     }
 
-    /// What it takes in memory: an empty payload is not free.
+    /// The memory use of the entry, including the struct itself.
     pub(crate) fn memory_bytes(&self) -> u64 {
         self.payload_bytes().saturating_add(size_of::<Entry>() as u64)
     }
 }
 
-/// A small opaque record of which only the newest counts: a vote, a term, a configuration number.
+/// A small opaque record, such as a term and a vote. Only the latest version is in effect.
 #[derive(Clone, Copy)]
 pub struct Metadata {
     length: u8,
     bytes: [u8; METADATA_MAX],
 }
 
-/// Metadata longer than [`METADATA_MAX`].
+/// The error for metadata that is longer than [`METADATA_MAX`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 #[error("the metadata is too large: {bytes} bytes (limit {METADATA_MAX})")]
 pub struct MetadataTooLong {
-    /// The length that was asked for.
+    /// The length of the rejected metadata.
     pub bytes: usize,
 }
 
 impl Metadata {
-    /// Takes a copy of at most [`METADATA_MAX`] bytes.
+    /// Copies `bytes` into a metadata record. Fails if they are longer than [`METADATA_MAX`].
     pub fn new(bytes: &[u8]) -> Result<Metadata, MetadataTooLong> {
         let too_long = MetadataTooLong { bytes: bytes.len() };
         let mut metadata = Metadata {
@@ -139,7 +143,7 @@ impl Metadata {
         Ok(metadata)
     }
 
-    /// The bytes that were given.
+    /// The contents of the record.
     pub fn as_bytes(&self) -> &[u8] {
         self.bytes.get(..usize::from(self.length)).unwrap_or_default()
     }
@@ -169,23 +173,23 @@ impl std::fmt::Debug for Metadata {
     }
 }
 
-/// What one caller wants changed, as one unit: after a crash all of it is there or none of it.
+/// An atomic change to the log: after a crash, either all of it or none of it is present.
 ///
-/// It is carried out in the order of its fields: reset, metadata, truncation, entries.
+/// Its parts are applied in this order: reset, metadata, truncation, entries.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Append<E = Vec<Entry>> {
     /// Replaces the metadata.
     pub metadata: Option<Metadata>,
     /// Empties the log, which then continues after this position.
     pub reset: Option<Position>,
-    /// Keeps the entries up to and including this index and cuts those above.
+    /// Removes all entries after this index.
     pub truncate_after: Option<u64>,
-    /// Entries to add: contiguous, with terms that never fall.
+    /// The entries to append. Their indexes must be consecutive, and their terms must not decrease.
     pub entries: E,
 }
 
-/// The number of a staged append or prefix removal. A commit that returns a ticket at least as
-/// large covers it.
+/// The sequence number of a staged append or prefix removal. The change is durable once a commit
+/// returns an equal or higher ticket.
 ///
 /// A ticket does not mean that the change is durable: pass it to
 /// [`Committer::wait`](crate::Committer::wait), or call [`Wal::commit`](crate::Wal::commit). The

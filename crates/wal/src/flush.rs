@@ -1,4 +1,4 @@
-//! The writes and syncs of one commit, and the batch that they make durable.
+//! The I/O plan of one commit, and the state that the log keeps while the commit is in flight.
 
 use std::ops::Range;
 use std::sync::{Arc, Mutex};
@@ -13,7 +13,8 @@ use crate::options::Fsync;
 use crate::staged::Staged;
 use crate::sync::locked;
 
-/// The steps of a flush and the buffer they write from, both reused by the next one.
+/// The steps of a flush and the buffer that they write from. The next flush reuses both
+/// allocations.
 #[derive(Debug, Default)]
 pub(crate) struct FlushPlan {
     pub(crate) buffer: Vec<u8>,
@@ -34,16 +35,18 @@ pub(crate) struct InFlight {
     pub(crate) offset: u64,
     pub(crate) count: u64,
     pub(crate) ticket: Ticket,
-    /// What is durable once it is written, lowered by every cut that is staged meanwhile.
+    /// The durable position after this batch is written. A truncation or reset that is staged in
+    /// the meantime lowers it.
     pub(crate) durable: Position,
-    /// The last index that is in segments once it is written.
+    /// The last index in the segments after this batch is written.
     pub(crate) last: u64,
-    /// The oldest segment that it writes to, if only a seal.
+    /// The oldest segment that the flush writes to, even if it writes only a seal there.
     pub(crate) first_sequence: u64,
 }
 
 impl FlushPlan {
-    /// Plans to write what was encoded into the buffer since `begin`, and to sync it.
+    /// Adds a write of `buffer[begin..]` at the end of the active segment, and a sync if `fsync`
+    /// requires one. Advances the segment's write position.
     pub(crate) fn plan(&mut self, active: &mut Active, begin: usize, fsync: Fsync) {
         let bytes = begin..self.buffer.len();
         let target = BatchTarget {

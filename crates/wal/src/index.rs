@@ -1,7 +1,8 @@
-//! Where entries lie: which segment holds which indexes, and where in a segment to begin reading.
+//! The in-memory index, which maps an entry's index to a segment and to an offset within it.
 //!
-//! Offsets are kept for every few kilobytes only, so that the memory for them is a small and
-//! fixed part of the bytes on disk, however small the entries are.
+//! The index is sparse. It stores one offset per extent of about [`EXTENT_BYTES`], and a reader
+//! scans forward from there. Its memory use is therefore a small fraction of the log's size,
+//! regardless of the size of the entries.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, OnceLock};
@@ -11,26 +12,26 @@ use crate::error::{Damage, ReadError};
 use crate::segment::Seed;
 use crate::source::Source;
 
-/// A new reading point is noted when the current one lies this far back.
+/// A batch starts a new extent if it is at least this far from the start of the current one.
 const EXTENT_BYTES: u64 = 32 * 1024;
 
-/// A stretch of batches of one segment whose entries ascend without a gap or a cut.
+/// A run of adjacent batches in one segment whose entries have consecutive indexes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Extent {
     first: u64,
     offset: u64,
 }
 
-/// Reading points of one segment, in the order in which they were written.
+/// The extents of one segment, in the order in which they were written.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Extents {
     extents: Vec<Extent>,
-    /// The index that continues the newest extent; `None` after a cut.
+    /// The index that would continue the newest extent, or `None` after a truncation.
     next: Option<u64>,
 }
 
 impl Extents {
-    /// Notes a batch at `offset` that holds `count` entries from `first` on.
+    /// Records a batch at `offset` with `count` entries, starting at index `first`.
     pub(crate) fn push(&mut self, first: u64, count: u64, offset: u64) {
         if count == 0 {
             return;
@@ -44,7 +45,7 @@ impl Extents {
         self.next = first.checked_add(count);
     }
 
-    /// Notes that entries above `index` no longer count.
+    /// Records a truncation of the entries after `index`.
     pub(crate) fn truncate_after(&mut self, index: u64) {
         while self.extents.last().is_some_and(|newest| newest.first > index) {
             self.extents.pop();
@@ -52,9 +53,10 @@ impl Extents {
         self.next = None;
     }
 
-    /// The offset of a batch from which entry `index` is found by walking forward, and the last
-    /// index for which that walk is the right one: what comes after it may have been cut, although
-    /// it still stands there, and been written again further on.
+    /// Returns the offset and the last valid index of the extent that contains entry `index`.
+    ///
+    /// A reader must stop at that index. Later entries at this location may have been truncated:
+    /// they are still in the file, but their replacements are in a later extent.
     pub(crate) fn find(&self, index: u64) -> Option<(u64, u64)> {
         let after = self.extents.partition_point(|extent| extent.first <= index);
         let extent = self.extents.get(after.checked_sub(1)?)?;
@@ -62,7 +64,7 @@ impl Extents {
         Some((extent.offset, last))
     }
 
-    /// The offset at which the stretch of entry `index` ends, unless it is the newest stretch.
+    /// The end offset of the extent that contains entry `index`, or `None` for the newest extent.
     pub(crate) fn end_of(&self, index: u64) -> Option<u64> {
         let after = self.extents.partition_point(|extent| extent.first <= index);
         self.extents.get(after).map(|next| next.offset)
@@ -78,27 +80,27 @@ impl Extents {
     }
 }
 
-/// The latest walk through a segment, so that whoever reads on does not walk the same way again:
-/// entry by entry that would be as many steps as there are batches in a stretch, for every one of
-/// them.
+/// A cache of the position of the latest read in a segment, from which a sequential reader resumes.
+/// Without it, reading an extent one entry at a time would take time quadratic in the number of its
+/// batches.
 ///
-/// Nothing depends on it: it only knows later batches on the very walk that begins at a reading
-/// point. A reading point stands for one stretch for ever, since a segment is only appended to.
+/// The cache is only an optimization and is never invalidated. It refers to batches within one
+/// extent, and segments are append-only, so an offset always identifies the same extent.
 #[derive(Debug, Default)]
 pub(crate) struct Walked(Mutex<Option<Walk>>);
 
 #[derive(Clone, Copy, Debug)]
 struct Walk {
-    /// The reading point where it began.
+    /// The offset of the extent in which the read began.
     begin: u64,
-    /// The batch that holds what was looked for. Whoever read more than it could use, and reads on
-    /// where that ended, begins here.
+    /// The batch that contains the first requested entry. A caller that used only part of the
+    /// result resumes here.
     found: Step,
-    /// The last batch that was entered.
+    /// The last batch that the read reached.
     reached: Step,
 }
 
-/// A batch on a walk.
+/// A batch that a read has visited.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Step {
     /// The first index of the batch, or of the next one if it has none.
@@ -107,16 +109,17 @@ pub(crate) struct Step {
 }
 
 impl Walked {
-    /// Where to begin to find entry `index`, on the walk that begins at `begin`.
+    /// Returns the offset from which to scan for entry `index` in the extent at offset `begin`.
     pub(crate) fn resume(&self, begin: u64, index: u64) -> u64 {
-        // Whoever cannot look at once walks.
+        // If the mutex is contended, the reader scans from the start of the extent instead of
+        // waiting.
         let walk = self.0.try_lock().ok().and_then(|walk| *walk);
         let steps = walk.filter(|walk| walk.begin == begin).map(|it| [it.reached, it.found]);
         let mut before = steps.into_iter().flatten().filter(|step| step.first <= index);
         before.next().map_or(begin, |step| step.offset)
     }
 
-    /// A walk from `begin`, to find entry `index`, has come to a batch.
+    /// Records that a read of entry `index` in the extent at offset `begin` has reached `step`.
     pub(crate) fn note(&self, begin: u64, index: u64, step: Step) {
         if let Ok(mut walk) = self.0.try_lock() {
             let found = match *walk {
@@ -136,12 +139,13 @@ pub(crate) struct Segment {
     pub(crate) path: Arc<str>,
     pub(crate) capacity: u64,
     pub(crate) seed: Seed,
-    /// The entries for which this segment is the place to look: none if `last < first`.
+    /// The segment holds the valid entries `first..=last`. It holds none if `last < first`.
     pub(crate) first: u64,
     pub(crate) last: u64,
-    /// Where its last batch ends.
+    /// The end offset of the last batch.
     pub(crate) end: u64,
-    /// Filled while appending, or at the first read of a segment that was opened by its seal.
+    /// The extents. They are built while appending, or by the first read if recovery read only the
+    /// segment's seal.
     pub(crate) extents: OnceLock<Extents>,
     pub(crate) walked: Walked,
 }
@@ -149,9 +153,9 @@ pub(crate) struct Segment {
 /// What a reader needs to read an entry without access to the index.
 #[derive(Debug)]
 pub(crate) struct Location {
-    /// A copy of the segment without its extents, which ends where the stretch ends.
+    /// A copy of the segment without its extents. Its `end` is the end of the entry's extent.
     pub(crate) segment: Segment,
-    /// The offset of the stretch that contains the entry, and its last index. `None` if the segment
+    /// The offset and the last index of the extent that contains the entry. `None` if the segment
     /// must be scanned for its extents first.
     pub(crate) stretch: Option<Result<(u64, u64), ReadError>>,
 }
@@ -182,7 +186,7 @@ impl Segment {
         ReadError::Corrupt { segment, sequence, offset: 0, damage: Damage::Malformed }
     }
 
-    /// The same segment, to be scanned.
+    /// Returns the segment as a [`Source`] for a scan.
     pub(crate) fn source(&self) -> Source {
         Source {
             sequence: self.sequence,
@@ -194,20 +198,20 @@ impl Segment {
     }
 }
 
-/// All segments that may still be read, oldest first; the last one is being written.
+/// All segments that may still be read, oldest first. The last one is the active segment.
 ///
-/// There may be thousands of them, so they are searched and not walked through.
+/// There may be thousands of segments, so lookups use binary search.
 ///
-/// Invariant: sequences ascend, and each range begins behind the end of every range before it.
-/// Those of segments without valid entries are empty and stand in their order all the same, so
-/// that the ends never descend.
+/// Invariant: sequence numbers ascend, and each index range starts after the end of all earlier
+/// ranges. A segment without valid entries has an empty range whose `last` still keeps the list
+/// sorted by `last`.
 #[derive(Debug, Default)]
 pub(crate) struct Segments {
     list: VecDeque<Segment>,
 }
 
 impl Segments {
-    /// Adds a newer segment. What it holds takes the place of the same indexes in older ones.
+    /// Adds a newer segment. Its entries supersede those of older segments from its first index on.
     pub(crate) fn push(&mut self, mut segment: Segment) {
         if let Some(newest) = self.list.back() {
             assert!(newest.sequence < segment.sequence, "segments were added out of order");
@@ -244,18 +248,18 @@ impl Segments {
         self.list.back().map_or(0, |newest| newest.last)
     }
 
-    /// How many segments end before entry `index`.
+    /// The number of segments that end before entry `index`.
     fn count_before(&self, index: u64) -> usize {
         self.list.partition_point(|segment| segment.last < index)
     }
 
-    /// Lets no range reach beyond `index`.
+    /// Clamps the index range of every segment to end at `index` or earlier.
     fn end_at(&mut self, index: u64) {
         let longer = self.count_before(index.saturating_add(1));
         self.list.range_mut(longer..).for_each(|segment| segment.last = segment.last.min(index));
     }
 
-    /// Entries above `index` no longer count, wherever they lie.
+    /// Removes the entries after `index` from all segments.
     pub(crate) fn truncate_after(&mut self, index: u64) {
         self.end_at(index);
         if let Some(extents) = self.list.back_mut().and_then(|newest| newest.extents.get_mut()) {
@@ -278,7 +282,7 @@ impl Segments {
         self.list.get(at.ok()?)
     }
 
-    /// The oldest segment above `after` and below `before`.
+    /// The oldest segment with a sequence number strictly between `after` and `before`.
     pub(crate) fn next_between(&self, after: u64, before: u64) -> Option<&Segment> {
         let next = self.list.partition_point(|segment| segment.sequence <= after);
         self.list.get(next).filter(|segment| segment.sequence < before)
@@ -295,7 +299,7 @@ impl Segments {
         (next <= last).then_some(next)
     }
 
-    /// The oldest segment needed when entries up to `start` are gone.
+    /// The oldest segment that is still needed after the entries up to `start` are dropped.
     pub(crate) fn first_needed(&self, start: u64) -> Option<u64> {
         let behind = self.count_before(start.saturating_add(1));
         let mut behind = self.list.range(behind..);
@@ -318,7 +322,7 @@ impl Segments {
         Some((last, distant.map(|segment| segment.capacity).sum()))
     }
 
-    /// Takes out all segments below `sequence` and returns their numbers.
+    /// Removes all segments before `sequence` from the index, and returns their sequence numbers.
     pub(crate) fn drop_below(&mut self, sequence: u64) -> Vec<u64> {
         let mut dropped = Vec::new();
         while self.list.front().is_some_and(|oldest| oldest.sequence < sequence) {
@@ -368,7 +372,7 @@ mod tests {
         assert_eq!(extents.find(9_999), newest);
     }
 
-    /// What is found by searching is what walking through all segments from the newest on finds.
+    /// Compares the binary search with a linear search from the newest segment.
     #[cfg(feature = "sim")]
     #[test]
     fn every_entry_is_found_in_the_newest_segment_that_holds_it() {
@@ -383,7 +387,7 @@ mod tests {
             let mut ranges: Vec<(u64, u64)> = Vec::new();
             let mut end = 0;
             for sequence in 1..=random.below(12) {
-                // It holds nothing, goes on where the log ended, or replaces a part of it.
+                // The segment is empty, continues the log, or replaces a suffix of it.
                 let first = end + 1 - random.below(end.min(9) + 1);
                 let last = first - 1 + random.below(6);
                 end = last;

@@ -1,17 +1,18 @@
-//! What the owner of a log may choose, checked once when the log is created or opened.
+//! The configuration of a log, which is validated when the log is created or opened.
 
 use thiserror::Error;
 
-/// The smallest segment that is accepted: it must hold a header, a link, a seal and a record.
+/// The minimum segment size. A segment must have space for a header, a link, a seal and a record.
 pub const SEGMENT_BYTES_MIN: u64 = 4 * 1024;
 
-/// The largest segment that is accepted: lengths inside a segment are 32 bits wide.
+/// The maximum segment size. Lengths within a segment are 32-bit integers.
 pub const SEGMENT_BYTES_MAX: u64 = 1024 * 1024 * 1024;
 
-/// Bytes of every segment that no batch of entries may take: a link, a seal and a close record.
+/// The space in every segment that is not available to entries: the header, a link, a seal and a
+/// close record.
 pub(crate) const SEGMENT_OVERHEAD_BYTES: u64 = 1536;
 
-/// Sizes and guarantees of a log.
+/// The size limits and durability settings of a log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Options {
     /// The size of new segment files; existing ones keep theirs. Segments are allocated in full
@@ -19,34 +20,36 @@ pub struct Options {
     pub segment_bytes: u64,
     /// The largest payload of one entry. The default is 8 MiB.
     pub record_bytes_max: u64,
-    /// The most that one write covers, headers included. The default is 16 MiB.
+    /// The maximum size of a batch, including headers. The default is 16 MiB.
     pub batch_bytes_max: u64,
-    /// How many bytes of memory recent entries may take, so that reads of them need no disk. A
-    /// large cache costs appends: each entry that it lets go has left the processor's own caches.
+    /// The memory limit of the cache of recent entries, which serves reads without disk I/O. A
+    /// large cache slows down appends, because the entries that it evicts are no longer in the CPU
+    /// caches.
     pub cache_bytes: u64,
-    /// Whether a commit waits for the medium.
+    /// Whether a commit syncs its data to disk.
     pub fsync: Fsync,
-    /// Which log this is: a new one gets this identity, and an existing one that has another is
-    /// not opened. When absent a new log draws one from the operating system.
+    /// The identity of the log. A new log gets this ID, and an existing log with a different ID
+    /// fails to open. If it is `None`, a new log gets a random ID and any existing log is accepted.
     pub log_id: Option<LogId>,
 }
 
-/// Whether a commit waits for the medium.
+/// Whether a commit syncs its data to disk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Fsync {
-    /// Every commit ends with fdatasync.
+    /// Every commit ends with `fdatasync`.
     Always,
-    /// Commits return when the operating system has the bytes: a power cut loses acknowledged
-    /// entries. The log never mistakes what a crash leaves behind for damage.
+    /// A commit returns once its data is in the page cache, so a power failure can lose
+    /// acknowledged entries. Recovery does not mistake that loss for corruption.
     UnsafeNever,
 }
 
-/// Identifies one life of one log, so that bytes of another can never be taken for its own.
+/// The unique ID of a log. It seeds the checksums, so that data of another log, including an
+/// earlier log in the same directory, is not accepted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct LogId(pub u128);
 
 impl LogId {
-    /// No log: what stands where an identity is not known.
+    /// The placeholder for an unknown ID.
     pub(crate) const NONE: LogId = LogId(0);
 }
 
@@ -63,8 +66,8 @@ impl Default for Options {
 }
 
 impl Options {
-    /// Limits in proportion to a segment size: records up to a quarter, batches up to a half.
-    /// They are at most 8 MiB and 16 MiB.
+    /// Returns options with limits in proportion to the segment size. A record can take a quarter
+    /// of a segment, up to 8 MiB, and a batch can take half, up to 16 MiB.
     pub fn with_segment_bytes(segment_bytes: u64) -> Options {
         let batch_bytes_max = (segment_bytes / 2).min(16 * 1024 * 1024);
         Options {
@@ -77,7 +80,8 @@ impl Options {
         }
     }
 
-    /// Checks that the limits fit into each other.
+    /// Checks that the largest record fits in a batch, and that the largest batch fits in a
+    /// segment.
     pub fn validate(&self) -> Result<(), OptionsError> {
         if !(SEGMENT_BYTES_MIN..=SEGMENT_BYTES_MAX).contains(&self.segment_bytes) {
             return Err(OptionsError::Segment { bytes: self.segment_bytes });
@@ -101,34 +105,34 @@ impl Options {
     }
 }
 
-/// What a batch takes beside one payload, at most: header, rows of every kind, padding.
+/// The maximum overhead of a batch with one payload: the header, one row of each kind and padding.
 pub(crate) const BATCH_OVERHEAD_BYTES: u64 = 512;
 
-/// Why a set of options cannot work.
+/// The reason why [`Options`] are invalid.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum OptionsError {
-    /// The segment size is outside of what the format can hold.
+    /// The segment size is outside the supported range.
     #[error("segment_bytes {bytes} is outside {SEGMENT_BYTES_MIN}..={SEGMENT_BYTES_MAX}")]
     Segment {
-        /// What was asked for.
+        /// The configured value.
         bytes: u64,
     },
     /// A segment must hold at least two of the largest records.
     #[error("record_bytes_max {bytes} is more than half of segment_bytes {segment}")]
     Record {
-        /// What was asked for.
+        /// The configured value.
         bytes: u64,
-        /// The segment size it must fit into.
+        /// The configured segment size.
         segment: u64,
     },
     /// A batch must hold the largest record and must fit into a segment.
     #[error("batch_bytes_max {bytes} is outside {floor}..={ceiling}")]
     Batch {
-        /// What was asked for.
+        /// The configured value.
         bytes: u64,
-        /// The least that holds the largest record.
+        /// The smallest batch size that holds the largest record.
         floor: u64,
-        /// The most that fits into a segment.
+        /// The largest batch size that fits in a segment.
         ceiling: u64,
     },
 }

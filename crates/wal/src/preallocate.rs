@@ -1,11 +1,20 @@
-//! Makes segments ahead of use and removes those that are needed no more: work that takes long and
-//! that nobody has to wait for, handed out as jobs.
+//! Background jobs that preallocate segments and remove obsolete ones, off the write path.
 //!
-//! The log never depends on a job being run. If it needs its successor before the job has made it,
-//! it takes the reservation away from the job and makes the segment itself. A reservation names one
-//! file at most; the log has one reservation at a time, and gives it up only when it has cancelled
-//! it or knows what became of it. So no two files are ever meant for one name, and a name that is
-//! taken all the same is left alone: the file behind it may be in use.
+//! # Crash safety
+//!
+//! A segment is created under a temporary name, allocated, synced and renamed, and then the
+//! directory is synced. A crash therefore leaves either a temporary file, which recovery removes,
+//! or a complete segment. The log uses the segment only after the directory sync, so committed data
+//! is never in a file whose name can be lost.
+//!
+//! # Cancellation
+//!
+//! The log never depends on a job being run. If it needs the next segment before the job has
+//! finished, it cancels the job's [`Reservation`] and creates the segment itself. The rename and
+//! the cancellation both hold the reservation's mutex, so either the job never renames its file, or
+//! the log learns the outcome and adopts the segment. The log has one reservation at a time, so two
+//! files never compete for a name. If the name exists nevertheless, the rename fails instead of
+//! replacing a file that may be in use.
 
 use std::io;
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -16,16 +25,17 @@ use crate::error::Failure;
 use crate::segment::{SegmentHeader, segment_name, temporary_name, write_segment};
 use crate::sync::locked;
 
-/// Work that the owner of a log runs wherever it likes, and brings back with
+/// Background work that the owner of a log can run on any thread. Pass the result to
 /// [`Wal::finish_job`](crate::Wal::finish_job).
 ///
-/// It may be dropped instead. Until it is run or dropped, the log's directory stays locked.
+/// A job may also be dropped without being run. The log directory stays locked until the job is run
+/// or dropped.
 #[derive(Debug)]
 pub struct Job {
     kind: JobKind,
 }
 
-/// A job that was run.
+/// The result of [`Job::run`], to be passed to [`Wal::finish_job`](crate::Wal::finish_job).
 #[derive(Debug)]
 pub struct JobDone {
     pub(crate) outcome: JobOutcome,
@@ -39,8 +49,8 @@ enum JobKind {
 
 #[derive(Debug)]
 pub(crate) enum JobOutcome {
-    /// Holds on to the reservation, so that the log knows the job to be out until it is brought
-    /// back.
+    /// The result of a segment creation. It keeps the reservation, so that the log considers the
+    /// job in flight until the result is returned or dropped.
     Made {
         reservation: Reservation,
         result: Result<PreparedSegment, CreateSegmentError>,
@@ -48,14 +58,15 @@ pub(crate) enum JobOutcome {
     Removed(Result<(), Failure>),
 }
 
-/// Why a segment was not made.
+/// The reason why a segment was not created.
 #[derive(Clone, Debug)]
 pub(crate) enum CreateSegmentError {
-    /// The log has made the segment itself in the meantime.
+    /// The log cancelled the reservation before the file was renamed.
     Cancelled,
-    /// The file could not be written. Trying again begins with a new file.
+    /// The temporary file could not be written. A retry is safe, because it uses a new file.
     File(Failure),
-    /// The name could not be made durable. A directory whose fsync failed is not trusted again.
+    /// The rename or the directory sync failed. This poisons the log, because a retried `fsync`
+    /// would not prove that the name is durable.
     Name(Failure),
 }
 
@@ -68,12 +79,12 @@ impl Job {
         Job { kind: JobKind::RemoveSegments(remove) }
     }
 
-    /// Whether it makes the segment that the log will go on in. Others only give space back.
+    /// Whether this job creates the next segment. Other jobs remove obsolete segments.
     pub fn makes_segment(&self) -> bool {
         matches!(self.kind, JobKind::CreateSegment(_))
     }
 
-    /// Does the work. It may take as long as writing a whole segment, or as removing many.
+    /// Runs the job. This may take as long as writing a whole segment or removing many segments.
     pub fn run(self) -> JobDone {
         let outcome = match self.kind {
             JobKind::CreateSegment(create) => {
@@ -85,7 +96,7 @@ impl Job {
         JobDone { outcome }
     }
 
-    /// Like [`run`](Self::run), but no segment is made, as if the disk were full.
+    /// Like [`run`](Self::run), but a segment creation fails as if the disk were full.
     #[doc(hidden)]
     pub fn run_without_allocating(self) -> JobDone {
         let JobKind::CreateSegment(create) = self.kind else { return self.run() };
@@ -95,17 +106,17 @@ impl Job {
     }
 }
 
-/// What has become of the right to name a segment.
+/// The state of a [`Reservation`].
 #[derive(Debug)]
 enum ReservationState {
     Open,
     Cancelled,
     Named(PreparedSegment),
-    /// The name could not be given, or is perhaps not durable.
+    /// The rename or the directory sync failed, so the name may not be durable.
     Failed(Failure),
 }
 
-/// The right to give one segment its name, shared by the log and the job.
+/// The exclusive right to rename a file to the name of one segment. The log and the job share it.
 #[derive(Clone, Debug)]
 pub(crate) struct Reservation {
     state: Arc<Mutex<ReservationState>>,
@@ -120,7 +131,7 @@ impl Reservation {
         locked(&self.state)
     }
 
-    /// Takes the reservation away from the job, unless the job was faster.
+    /// Cancels the reservation, unless the job has already attempted the rename.
     pub(crate) fn cancel(&self) -> Cancelled {
         let mut state = self.state();
         match &*state {
@@ -133,44 +144,46 @@ impl Reservation {
         }
     }
 
-    /// Whether a job, or its report, still holds the other half.
+    /// Whether a job or its [`JobDone`] still holds a clone of this reservation.
     pub(crate) fn is_shared(&self) -> bool {
         Arc::strong_count(&self.state) > 1
     }
 
-    /// Whether both are one reservation, and not just reservations of the same sequence.
+    /// Whether both are clones of one reservation. Two reservations of the same segment differ.
     pub(crate) fn is_same(&self, other: &Reservation) -> bool {
         Arc::ptr_eq(&self.state, &other.state)
     }
 }
 
-/// What cancelling a reservation found.
+/// The result of [`Reservation::cancel`].
 #[derive(Debug)]
 pub(crate) enum Cancelled {
-    /// The job will not name anything.
+    /// The job has not renamed its file and never will.
     InTime,
-    /// The job has made the segment, name included.
+    /// The job has already created the segment, and its name is durable.
     TooLate(PreparedSegment),
-    /// The job failed where nothing may be tried again.
+    /// The rename or the directory sync failed, which must not be retried.
     Failed(Failure),
 }
 
-/// Makes one segment: create, allocate, fsync, name, fsync of the directory.
+/// The creation of one segment: create, allocate, `fsync`, rename, and `fsync` of the directory.
 #[derive(Debug)]
 pub(crate) struct CreateSegment {
     pub(crate) disk: Arc<dyn Disk>,
-    /// Nobody may open the log while a segment may still appear.
+    /// Keeps the directory locked, so that no other owner opens the log while this job may still
+    /// add a segment.
     pub(crate) lock: Arc<Lock>,
     pub(crate) header: SegmentHeader,
-    /// Batches that the segment holds from the start.
+    /// The encoded batches to write after the header, if any.
     pub(crate) first: Vec<u8>,
-    /// Tells this attempt's temporary file from any other's.
+    /// Makes the temporary name unique, because a cancelled job may still be writing its own file.
     pub(crate) attempt: u64,
     pub(crate) reservation: Reservation,
 }
 
 impl CreateSegment {
-    /// Returns the very file that was filled, so that nothing has to be looked up by name.
+    /// Creates the segment. The result holds the handle that wrote it, so the file is not reopened
+    /// by name.
     pub(crate) fn run(self) -> Result<PreparedSegment, CreateSegmentError> {
         let temporary = temporary_name(self.header.sequence, self.attempt);
         let path = self.disk.path(&temporary);
@@ -179,7 +192,7 @@ impl CreateSegment {
         });
         let result = result.and_then(|spare| self.give_name(&temporary, spare));
         if result.is_err() {
-            // Best effort: whatever stays under a temporary name goes when the log is next opened.
+            // The removal is best effort, because recovery removes all temporary files.
             let _ = self.disk.remove(&temporary);
         }
         drop(self.lock);
@@ -187,7 +200,8 @@ impl CreateSegment {
     }
 
     fn write(&self, temporary: &str) -> io::Result<PreparedSegment> {
-        // Filling the disk to its last byte would hurt everyone else on it before it failed.
+        // The check comes first, because an attempt that fills the disk before it fails would make
+        // the writes of other programs fail too.
         if self.disk.room()? < self.header.capacity {
             let bytes = self.header.capacity;
             let text = format!("no space for a segment of {bytes} bytes (Options::segment_bytes)");
@@ -230,23 +244,25 @@ impl CreateSegment {
     }
 }
 
-/// Removes segments that the log needs no more. They may go in any order, or not at all.
+/// The removal of obsolete segments. Recovery tolerates any subset of them, so the order does not
+/// matter and the directory is not synced.
 #[derive(Debug)]
 pub(crate) struct RemoveSegments {
     pub(crate) disk: Arc<dyn Disk>,
-    /// The next owner may use a sequence again.
+    /// Keeps the directory locked, because the next owner may reuse a sequence number and this job
+    /// would then remove a live segment.
     pub(crate) lock: Arc<Lock>,
     pub(crate) sequences: Vec<u64>,
-    /// Dropped when it is done, so that the log knows whether one is under way.
+    /// A clone of `Wal::removals`, which marks this removal as in flight until it is dropped.
     pub(crate) turn: Arc<()>,
 }
 
-/// How space is given back.
+/// How quickly the space of removed segments is freed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Pace {
-    /// Nobody waits for it, so nobody is to be held up by it.
+    /// Frees the space in steps, so that concurrent commits are not delayed.
     Gradual,
-    /// Somebody waits for the space.
+    /// Frees the space immediately, because a caller is waiting for it.
     AtOnce,
 }
 

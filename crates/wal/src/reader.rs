@@ -1,6 +1,6 @@
-//! Reading entries back: recent ones from memory, older ones from their segments.
+//! The read path: recent entries come from memory, and older ones from their segments.
 //!
-//! Every payload that comes from the medium is compared with its checksum, each time.
+//! Every read from disk verifies the checksums of the batch header, the directory and the payload.
 
 use std::collections::BTreeMap;
 
@@ -18,12 +18,12 @@ use crate::segment::SEGMENT_HEADER_BYTES;
 use crate::source::Source;
 use crate::wal::Wal;
 
-/// The least and the most that is read from a segment at once. Entries share the memory of the
-/// piece that they were read in, so a small read must not hold on to a large piece.
+/// The bounds of the read-ahead size. Entries share the buffer that they were read into, so a small
+/// read must not keep a large buffer alive.
 const CHUNK_BYTES_MIN: u64 = 4 * 1024;
 const CHUNK_BYTES_MAX: u64 = 256 * 1024;
 
-/// The answer to a read, while it is put together.
+/// The accumulated result of a read.
 #[derive(Debug)]
 struct Collected {
     entries: Vec<Entry>,
@@ -43,7 +43,7 @@ impl Collected {
         !self.is_full && self.next <= self.to
     }
 
-    /// Whether `bytes` more still belong to the answer; the first entry always does.
+    /// Whether a payload of `bytes` fits in the result. The first entry is always accepted.
     fn admits(&mut self, bytes: u64) -> bool {
         let total = self.bytes.saturating_add(bytes);
         self.is_full = !self.entries.is_empty() && total > self.bytes_max;
@@ -58,10 +58,11 @@ impl Collected {
 }
 
 impl Wal {
-    /// The entries `from..=to`, as many as fit into `bytes_max` of payload, but at least one.
+    /// Reads the entries `from..=to`, up to a total of `bytes_max` payload bytes. The first entry
+    /// is returned regardless of its size.
     ///
-    /// Staged entries are included. Entries before a damaged one are returned; asking for the
-    /// damaged one itself is [`ReadError::Lost`].
+    /// Staged entries are included. The result ends before an entry with a corrupt payload, and a
+    /// read that starts at that entry fails with [`ReadError::Lost`].
     pub fn read(&self, from: u64, to: u64, bytes_max: u64) -> Result<Vec<Entry>, ReadError> {
         if from <= self.start.index {
             return Err(ReadError::Dropped { index: from, start: self.start.index });
@@ -76,8 +77,8 @@ impl Wal {
             let through = to.min(recent_first.saturating_sub(1));
             let result = self.read_segment(&mut collected, through);
             match result {
-                // What was read before the trouble is an answer; the trouble comes when its own
-                // entry is asked for.
+                // The entries before the error are returned. The caller gets the error when it
+                // reads from the failing entry.
                 Err(_) if !collected.entries.is_empty() => return Ok(collected.entries),
                 result => result?,
             }
@@ -93,7 +94,8 @@ impl Wal {
         Ok(collected.entries)
     }
 
-    /// Reads on from one segment, as far as it goes.
+    /// Continues a read up to index `through` or the end of the extent that contains the next
+    /// entry.
     fn read_segment(&self, collected: &mut Collected, through: u64) -> Result<(), ReadError> {
         let first = collected.next;
         let segment = self.segments.find(first);
@@ -104,8 +106,8 @@ impl Wal {
         SegmentReader { segment, lost: &self.lost }.collect(begin, collected, through)
     }
 
-    /// Where to begin walking to find an entry, and how far that walk is the right one. Segments
-    /// that were opened by their seals are scanned for this once.
+    /// Returns the offset and the last index of the extent that contains entry `index`. If recovery
+    /// read only the segment's seal, the first call scans the segment to build its extents.
     pub(crate) fn find_offset(
         &self,
         segment: &Segment,
@@ -122,16 +124,17 @@ impl Wal {
     }
 }
 
-/// Reads entries from one stretch of a segment. It needs no access to the log.
+/// Reads entries from one extent of a segment, without access to the [`Wal`].
 pub(crate) struct SegmentReader<'s> {
     pub(crate) segment: &'s Segment,
-    /// Entries that are known to be damaged, and are not read.
+    /// The entries whose payloads are known to be corrupt. Reading one fails without reading its
+    /// payload.
     pub(crate) lost: &'s BTreeMap<u64, Position>,
 }
 
 impl SegmentReader<'_> {
-    /// Reads the entries `from..=to` of the stretch at offset `begin`, with the same rules for
-    /// `bytes_max` and for damage as [`Wal::read`].
+    /// Reads the entries `from..=to` of the extent at offset `begin`. It treats `bytes_max` and
+    /// corruption like [`Wal::read`].
     pub(crate) fn read(
         &self,
         begin: u64,
@@ -154,7 +157,7 @@ impl SegmentReader<'_> {
     ) -> Result<(), ReadError> {
         let (segment, first) = (self.segment, collected.next);
         let mut chunk = Chunk::new(segment, collected.bytes_max);
-        // The next stretch is read into a chunk of its own.
+        // Read-ahead stops at the end of the extent, because the next extent gets its own chunk.
         let stretch_end = segment.extents.get().and_then(|extents| extents.end_of(first));
         chunk.ahead_end = stretch_end.unwrap_or(segment.end);
         let mut cursor = Cursor::new(segment.walked.resume(begin, first));
@@ -206,21 +209,21 @@ impl SegmentReader<'_> {
     }
 }
 
-/// Builds the extents of a segment that was opened by its seal.
+/// Builds the extents of a segment of which recovery read only the seal.
 pub(crate) fn scan_extents(segment: &Segment) -> Result<Extents, ReadError> {
     Ok(scan_to_end(&segment.source(), segment.end, Depth::Directories)?.extents)
 }
 
-/// Reads a segment whose last batch is known to end at `end`.
+/// Scans a segment whose last batch is known to end at `end`.
 ///
-/// What cannot be read is not called damaged: a machine without descriptors or memory, or a medium
-/// that fails for a moment, says nothing about the bytes.
+/// A failed read is reported as an I/O error, not as corruption. A lack of file descriptors or
+/// memory, or a transient device error, does not imply that the data is corrupt.
 pub(crate) fn scan_to_end(source: &Source, end: u64, depth: Depth) -> Result<Scan, ReadError> {
     let scanned = scan(source, &mut CheckedReader::default(), Begin::Link, Some(end), depth);
     let (offset, broken) = match scanned {
         Ok(scanned) if scanned.end == end => return Ok(scanned),
         Ok(Scan { end, stop: Stop::Broken(broken), .. }) => (end, broken),
-        // Nothing but zeros, or another batch than the last one that stood here.
+        // The scan stopped at zeros or did not end at `end`, so the expected batch is missing.
         Ok(Scan { end, .. }) => (end, Broken::at(Damage::BatchHeader)),
         Err(broken) => (SEGMENT_HEADER_BYTES, broken),
     };
@@ -235,7 +238,7 @@ pub(crate) fn scan_to_end(source: &Source, end: u64, depth: Depth) -> Result<Sca
     }
 }
 
-/// A place in a segment: a batch, its directory, and where its payloads begin.
+/// A position in a segment: the offset of a batch, its directory and the offset of its payloads.
 #[derive(Debug)]
 pub(crate) struct Cursor {
     pub(crate) offset: u64,
@@ -248,7 +251,7 @@ impl Cursor {
         Cursor { offset, directory: Bytes::new(), payloads: 0 }
     }
 
-    /// Reads header and directory of the batch at the cursor.
+    /// Reads and verifies the header and the directory of the batch at the cursor.
     pub(crate) fn enter(&mut self, chunk: &mut Chunk<'_>) -> Result<BatchHeader, ReadError> {
         let offset = self.offset;
         let bytes = chunk.get(offset, BATCH_HEADER_BYTES)?;
@@ -266,14 +269,14 @@ impl Cursor {
     }
 }
 
-/// A piece of a segment in memory, replaced by the next one as reading goes on.
+/// A read buffer that holds one range of a segment at a time.
 #[derive(Debug)]
 pub(crate) struct Chunk<'s> {
     segment: &'s Segment,
     begin: u64,
     bytes: Bytes,
     ahead: u64,
-    /// Reading ahead stops here.
+    /// The offset at which read-ahead stops.
     ahead_end: u64,
 }
 
@@ -291,7 +294,8 @@ impl<'s> Chunk<'s> {
         }
         if offset < self.begin || after > held {
             let wanted = self.ahead.min(self.ahead_end.saturating_sub(offset)).max(length);
-            // A piece that cannot be read as a whole may hold what is wanted all the same.
+            // If the read-ahead fails, for example at a bad sector, the requested range alone may
+            // still be readable.
             self.fill(offset, wanted).or_else(|_| self.fill(offset, length))?;
         }
         let from = usize::try_from(offset.saturating_sub(self.begin)).unwrap_or(usize::MAX);

@@ -1,19 +1,19 @@
-//! The rows of a batch's directory, byte by byte.
+//! The encoding of the rows in a batch's directory.
 //!
-//! A row says everything about a record except an entry's payload. Rows of entries have a fixed
-//! width; the others carry their body inline. Reading never allocates and never trusts a length
-//! beyond the slice that it was given.
+//! Each row describes one record completely, except for the payload of an entry. Entry rows have a
+//! fixed size, and all other rows contain a length-prefixed body. The decoder checks every length
+//! against its input, and allocates only for the bounded list of term runs in a seal.
 
 use crate::entry::{METADATA_MAX, Metadata, Position};
 
-/// Most term runs that a seal lists; a segment with more is read in full when it is opened.
+/// The maximum number of term runs in a seal. Recovery must scan a segment that has more.
 pub(crate) const SEAL_RUNS_MAX: usize = 48;
 
 const RUNS_NOT_LISTED: u16 = u16::MAX;
 
-/// The width of an entry's row.
+/// The size of an entry row.
 pub(crate) const ENTRY_ROW_BYTES: u64 = 18;
-/// The width of a row with empty metadata.
+/// The size of a row with empty metadata.
 #[cfg(feature = "extract")]
 pub(crate) const METADATA_ROW_BYTES_MIN: u64 = 4;
 #[cfg(feature = "extract")]
@@ -43,7 +43,8 @@ fn put_position(bytes: &mut Vec<u8>, position: Position) {
     put_u64(bytes, position.term);
 }
 
-/// Takes little-endian fields off the front of a slice; `None` when it is too short.
+/// A cursor that decodes little-endian fields from a slice. Its methods return `None` if too few
+/// bytes remain.
 #[derive(Clone, Debug)]
 pub(crate) struct Fields<'a> {
     rest: &'a [u8],
@@ -91,17 +92,20 @@ impl<'a> Fields<'a> {
     }
 }
 
-/// What is known at the border between two segments. Seal and link both carry it, so that either
-/// can be made again from the other, and so that the segment before the border may go.
+/// The state of the log at the boundary between two segments.
+///
+/// Both the seal of the earlier segment and the link of the later one contain it. Either record can
+/// therefore be rebuilt from the other, and the earlier segment can be removed without losing this
+/// state.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Boundary {
     /// The position before the first entry of the log.
     pub(crate) start: Position,
     /// The last entry.
     pub(crate) last: Position,
-    /// The oldest segment that is still needed. Older ones may be missing in any pattern.
+    /// The oldest segment that is still needed. Any subset of the older segments may exist.
     pub(crate) first_sequence: u64,
-    /// The newest metadata.
+    /// The latest metadata.
     pub(crate) metadata: Option<Metadata>,
 }
 
@@ -136,44 +140,47 @@ impl Boundary {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Link {
     pub(crate) boundary: Boundary,
-    /// Where the predecessor's seal begins and ends; zero for the first segment of a log.
+    /// The start and end offsets of the previous segment's seal. Both are zero in the first segment
+    /// of a log.
     pub(crate) seal_offset: u64,
     pub(crate) seal_end: u64,
 }
 
-/// The last record of a segment that is full.
+/// The last record of a segment, after which the log continues in the next segment.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Seal {
     pub(crate) boundary: Boundary,
-    /// The lowest index for which this segment, of all up to it, holds the valid entry; one more
-    /// than the last index if it holds none.
+    /// The first index of the entries in this segment, which supersede those of earlier segments
+    /// from that index on. It is the last index plus one if the segment has no valid entries.
     pub(crate) low: u64,
     /// The term runs of `low..=last`; `None` if there are too many to list.
     pub(crate) runs: Option<Vec<Position>>,
 }
 
-/// One record, as its row tells it.
+/// A decoded directory row, which describes one record.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Row {
-    /// Continues the segment before.
+    /// Continues the log from the previous segment.
     Link(Link),
-    /// Begins the log anew in this segment; its boundary is that of the emptied log.
+    /// Discards all entries and restarts the log in this segment. Its boundary describes the empty
+    /// log.
     Reset(Link),
     Metadata(Metadata),
-    /// Cuts all entries above this one.
+    /// Removes all entries after this position.
     Truncate(Position),
     Entry(EntryRow),
-    /// Drops all entries up to `start`; segments before `first_sequence` are needed no more.
+    /// Drops all entries up to and including `start`. Segments before `first_sequence` are
+    /// obsolete.
     Prefix {
         start: Position,
         first_sequence: u64,
     },
     Seal(Seal),
-    /// The owner closed the log; nothing was in flight.
+    /// Marks a clean shutdown: no write was in flight when the log was closed.
     Close,
 }
 
-/// What the directory says about an entry.
+/// The directory row of an entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct EntryRow {
     pub(crate) tag: u8,
@@ -198,7 +205,7 @@ impl EntryRow {
 }
 
 impl Row {
-    /// Appends the row. Everything but an entry carries its body inline, behind its length.
+    /// Appends the encoded row to `bytes`. Every row except an entry has a length-prefixed body.
     pub(crate) fn encode(&self, bytes: &mut Vec<u8>) {
         let kind = match self {
             Row::Entry(entry) => return bytes.extend_from_slice(&entry.to_bytes()),
@@ -266,11 +273,11 @@ fn decode_seal(fields: &mut Fields<'_>) -> Option<Seal> {
     Some(Seal { boundary, low, runs })
 }
 
-/// A row that no writer of this format makes.
+/// The error for a row that is not valid in this format.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Malformed;
 
-/// Reads the rows of a directory in order.
+/// An iterator that decodes the rows of a directory. It ends after the first malformed row.
 #[derive(Clone, Debug)]
 pub(crate) struct Rows<'a> {
     fields: Fields<'a>,
@@ -322,7 +329,7 @@ impl Iterator for Rows<'_> {
         }
         let row = self.read();
         if row.is_none() {
-            // Nothing behind a row that cannot be read has a known beginning.
+            // The start of the next row is unknown after a malformed row, so iteration ends.
             self.fields = Fields::new(&[]);
         }
         Some(row.ok_or(Malformed))

@@ -1,7 +1,8 @@
-//! A segment file: its name, its header, and how a new one comes to be.
+//! Segment files: their names, their header and their allocation.
 //!
-//! A segment is allocated in full and durable, name included, before the log relies on it. It
-//! reads as zeros, and writing into it later changes no length and needs no free space.
+//! A segment is fully allocated, and both its contents and its name are durable, before the log
+//! uses it. Its unused part reads as zeros. An append therefore does not change the file size, and
+//! does not need free space unless the file system is copy-on-write.
 
 use std::io;
 
@@ -9,18 +10,18 @@ use crate::disk::{Disk, File, uninterrupted, write_all_at};
 use crate::options::LogId;
 use crate::record::{Fields, put_u32, put_u64};
 
-/// Where the first batch of every segment begins.
+/// The size of the segment header, and therefore the offset of the first batch.
 pub(crate) const SEGMENT_HEADER_BYTES: u64 = 64;
 
-/// The one version of the format that this crate reads and writes.
+/// The only format version that this crate reads and writes.
 pub(crate) const FORMAT_VERSION: u32 = 1;
 
 const MAGIC: [u8; 8] = *b"\x89WALSEG\n";
 const SUFFIX: &str = ".wal";
 const TEMPORARY_SUFFIX: &str = ".wal.tmp";
 
-/// Zeros are written in pieces of this size, each synced on its own, so that no commit of the
-/// segment in use has to wait behind the flush of a whole new one.
+/// Zeros are written and synced in chunks of this size, so that a commit to the active segment
+/// never waits for the device to flush a whole new segment.
 const FILL_BYTES: u64 = 2 * 1024 * 1024;
 /// Linux sizes the folios of the page cache by the write that creates them. A small append to a
 /// large folio takes longer to sync.
@@ -31,24 +32,26 @@ pub fn segment_name(sequence: u64) -> String {
     format!("{sequence:016x}{SUFFIX}")
 }
 
-/// The sequence that a file name stands for, if it is the name of a segment.
+/// Parses the sequence number from a file name. Only the exact form of [`segment_name`] is
+/// accepted.
 pub(crate) fn parse_segment_name(name: &str) -> Option<u64> {
     let digits = name.strip_suffix(SUFFIX)?;
     let sequence = u64::from_str_radix(digits, 16).ok()?;
     (segment_name(sequence) == name).then_some(sequence)
 }
 
-/// The name of a segment that is still being made. `attempt` keeps two makers apart.
+/// The name of a segment while it is being created. `attempt` distinguishes concurrent attempts to
+/// create the same segment.
 pub(crate) fn temporary_name(sequence: u64, attempt: u64) -> String {
     format!("{sequence:016x}-{attempt}{TEMPORARY_SUFFIX}")
 }
 
-/// Whether a file is left over from making a segment.
+/// Whether `name` is the temporary name of a segment.
 pub(crate) fn is_temporary_name(name: &str) -> bool {
     name.ends_with(TEMPORARY_SUFFIX)
 }
 
-/// The first bytes of a segment.
+/// The header at the start of a segment file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct SegmentHeader {
     pub(crate) log_id: LogId,
@@ -56,11 +59,11 @@ pub(crate) struct SegmentHeader {
     pub(crate) capacity: u64,
 }
 
-/// What a segment header turned out to be.
+/// The result of decoding a segment header.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum HeaderReading {
     Whole(SegmentHeader),
-    /// Whole, but of a format that this version does not know.
+    /// The header is intact, but its version or features are unknown to this implementation.
     Unsupported {
         version: u32,
         features: u32,
@@ -73,7 +76,7 @@ impl SegmentHeader {
         let mut bytes = Vec::with_capacity(64);
         bytes.extend_from_slice(&MAGIC);
         put_u32(&mut bytes, FORMAT_VERSION);
-        // Feature bits: a reader that does not know one of them must not read on.
+        // No feature bits are defined. A reader must reject a segment with an unknown bit.
         put_u32(&mut bytes, 0);
         bytes.extend_from_slice(&self.log_id.0.to_le_bytes());
         put_u64(&mut bytes, self.sequence);
@@ -109,8 +112,10 @@ impl SegmentHeader {
     }
 }
 
-/// The checksum of batch headers: it covers where a header stands, in which log, so that stale,
-/// misdirected and forged bytes do not match.
+/// The seed of the batch header checksums in one segment.
+///
+/// A checksum covers the log ID, the sequence number and the offset of the header. A header that is
+/// stale, was written to the wrong place or is embedded in a payload therefore fails verification.
 #[derive(Clone, Debug)]
 pub(crate) struct Seed {
     hasher: crc32fast::Hasher,
@@ -132,9 +137,9 @@ impl Seed {
     }
 }
 
-/// Creates a whole segment under a temporary name, makes its contents durable, and returns it.
+/// Creates a fully allocated segment under a temporary name, syncs it, and returns the file.
 ///
-/// `first` are the bytes of batches that it shall hold from the start.
+/// `first` contains the encoded batches to write after the header, if any.
 pub(crate) fn write_segment(
     disk: &dyn Disk,
     temporary: &str,
@@ -156,7 +161,7 @@ pub(crate) fn write_segment(
     Ok(file)
 }
 
-/// Takes the space `from..to` on a file system that cannot allocate it without writing.
+/// Allocates `from..to` by writing zeros, for file systems without reliable preallocation.
 fn fill(file: &dyn File, from: u64, to: u64) -> io::Result<()> {
     let mut offset = from;
     while offset < to {
@@ -172,7 +177,8 @@ fn fill(file: &dyn File, from: u64, to: u64) -> io::Result<()> {
 pub(crate) fn write_zeros(file: &dyn File, from: u64, to: u64) -> io::Result<()> {
     let mut offset = from;
     while offset < to {
-        // A write to a part of a page would have to read the page first.
+        // The writes are aligned, because the kernel may have to read a page before a partial
+        // write.
         let aligned = offset.saturating_add(1).next_multiple_of(ZEROS.len() as u64);
         let piece = usize::try_from(aligned.min(to) - offset).unwrap_or(ZEROS.len());
         write_all_at(file, ZEROS.get(..piece).unwrap_or(&ZEROS), offset)?;

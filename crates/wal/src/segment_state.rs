@@ -1,7 +1,7 @@
-//! What the records of a segment amount to, counted in one way by the writer and by recovery.
+//! The log state that results from applying the records of a segment in order.
 //!
-//! Because both count with the same code, recovery can compare a seal with what came before it,
-//! and can make a rotten seal or link again, byte for byte.
+//! The writer and recovery both use this code. Recovery can therefore verify a seal against the
+//! records before it, and can rebuild a corrupt seal or link byte for byte.
 
 use crate::entry::{Metadata, Position};
 use crate::record::{Boundary, SEAL_RUNS_MAX, Seal};
@@ -9,24 +9,26 @@ use crate::terms::TermRuns;
 
 /// The state of the log at some point in a segment.
 ///
-/// Invariants: `start <= last`; `low` is at most one above `last.index`; `runs` are the terms of
-/// the entries that this segment holds and that still count.
+/// Invariants: `start <= last`; `low <= last.index + 1`; `runs` has the terms of this segment's
+/// entries that have not been truncated or dropped.
 #[derive(Clone, Debug)]
 pub(crate) struct SegmentState {
     pub(crate) boundary: Boundary,
-    /// The lowest index for which this segment, of all up to it, holds the valid entry.
+    /// The first index of the entries in this segment, which supersede those of earlier segments
+    /// from that index on.
     pub(crate) low: u64,
     pub(crate) runs: TermRuns,
 }
 
 impl SegmentState {
-    /// The state at the beginning of a segment, as its link tells it.
+    /// The state at the start of a segment, given the boundary in its link.
     pub(crate) fn begin(boundary: Boundary) -> SegmentState {
         let low = boundary.last.index.saturating_add(1);
         SegmentState { boundary, low, runs: TermRuns::default() }
     }
 
-    /// Counts an entry in; `None` if its term falls or its index would not exist.
+    /// Applies an entry and returns its position, or `None` if the term decreases or the index
+    /// overflows.
     pub(crate) fn entry(&mut self, term: u64) -> Option<Position> {
         let last = self.boundary.last;
         let position = Position { index: last.index.checked_add(1)?, term };
@@ -38,7 +40,8 @@ impl SegmentState {
         Some(position)
     }
 
-    /// Counts entries in, as [`entry`](SegmentState::entry) does, at the cost of their terms.
+    /// Applies several entries like [`entry`](SegmentState::entry), but updates `runs` only once
+    /// per term.
     pub(crate) fn entries(&mut self, terms: impl Iterator<Item = u64>) -> Option<()> {
         let mut counted = None;
         for term in terms {
@@ -57,7 +60,7 @@ impl SegmentState {
         self.boundary.metadata = Some(metadata);
     }
 
-    /// Cuts the entries above `keep`; `None` if that is not within the log.
+    /// Removes the entries after `keep`. Returns `None` if `keep` is not a position in the log.
     pub(crate) fn truncate(&mut self, keep: Position) -> Option<()> {
         let boundary = &mut self.boundary;
         let within = (boundary.start.index..=boundary.last.index).contains(&keep.index);
@@ -66,7 +69,7 @@ impl SegmentState {
         }
         boundary.last = keep;
         self.runs.truncate_after(keep.index);
-        // What this segment knows itself must agree.
+        // If the entry at `keep.index` is in this segment, its term must match.
         if self.runs.term(keep.index).is_some_and(|term| term != keep.term) {
             return None;
         }
@@ -74,8 +77,9 @@ impl SegmentState {
         Some(())
     }
 
-    /// Drops the entries up to `start`; `None` if that is not within the log, or if a segment that
-    /// is said to be needed does not exist yet. `sequence` is the segment that says so.
+    /// Applies a prefix record of segment `sequence`, which drops the entries up to and including
+    /// `start`. Returns `None` if `start` is outside the log, or if `first_sequence` decreases or
+    /// exceeds `sequence`.
     pub(crate) fn prefix(
         &mut self,
         start: Position,

@@ -1,18 +1,19 @@
-//! What has been handed to the log and not yet been written: appends merge here into one batch.
+//! The staged changes: appends that the log has accepted and merged into its next batch.
 
 use crate::batch::batch_bytes;
 use crate::entry::{Metadata, Position};
 use crate::options::BATCH_OVERHEAD_BYTES;
 use crate::record::ENTRY_ROW_BYTES;
 
-/// The next batch, apart from its entries, which wait among the recent ones of the log.
+/// The next batch, except for its entries, which are at the end of `Wal::recent`.
 ///
-/// Invariant: every entry of the log from `first` on is to be written, and none before it.
+/// Invariant: the batch contains exactly the entries of the log from index `first` on.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Staged {
     pub(crate) reset: Option<Position>,
     pub(crate) metadata: Option<Metadata>,
-    /// The last committed entry that is kept; set only if a committed one is cut.
+    /// The last entry that a truncation keeps. It is set only if the truncation removes entries
+    /// that are committed or in flight.
     pub(crate) truncate: Option<Position>,
     pub(crate) prefix: Option<Position>,
     /// The batch begins a new segment even if it fits in the active one.
@@ -22,12 +23,12 @@ pub(crate) struct Staged {
 }
 
 impl Staged {
-    /// Nothing, in a log that ends at `last`.
+    /// An empty batch for a log whose last index is `last`.
     pub(crate) fn nothing_after(last: u64) -> Staged {
         Staged { first: last.saturating_add(1), ..Staged::default() }
     }
 
-    /// How many entries wait in a log that ends at `last`.
+    /// The number of staged entries in a log whose last index is `last`.
     pub(crate) fn count(&self, last: u64) -> u64 {
         last.saturating_add(1).saturating_sub(self.first)
     }
@@ -41,17 +42,19 @@ impl Staged {
             && self.count(last) == 0
     }
 
-    /// The most that the batch can take on the medium.
+    /// An upper bound on the encoded size of the batch.
     pub(crate) fn bytes_max(&self, last: u64) -> u64 {
         bytes_max(self.count(last), self.payload_bytes)
     }
 }
 
-/// The most that a batch of `count` entries with `payload_bytes` in total can take.
+/// An upper bound on the encoded size of a batch with `count` entries and `payload_bytes` of
+/// payload.
 pub(crate) fn bytes_max(count: u64, payload_bytes: u64) -> u64 {
     let rows = count.saturating_mul(ENTRY_ROW_BYTES);
     batch_bytes(rows.saturating_add(CONTROL_ROWS_BYTES), payload_bytes)
 }
 
-/// More than one row of each kind but entries can take together.
+/// An upper bound on the total size of the control rows in a batch, which has at most one of each
+/// kind.
 const CONTROL_ROWS_BYTES: u64 = BATCH_OVERHEAD_BYTES - 64;

@@ -1,15 +1,15 @@
-//! One way to take a mutex.
+//! Locking functions that ignore mutex poisoning.
 
 use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
 
-/// Takes a mutex, also after a thread panicked while it had it. What is guarded in this crate is
-/// whole at every moment, or has an owner who sees to that: a panic in one place shall not become
-/// a panic in every other.
+/// Locks a mutex even if it is poisoned, so that a panic in one thread does not spread to others.
+/// The data behind each mutex in this crate is either always consistent, or its owner handles the
+/// panic, as the committer does by poisoning the log.
 pub(crate) fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// Waits to be called, and takes the mutex again in the same way.
+/// Waits on a condition variable, and ignores poisoning like [`locked`].
 pub(crate) fn wait<'s, T>(on: &Condvar, guard: MutexGuard<'s, T>) -> MutexGuard<'s, T> {
     on.wait(guard).unwrap_or_else(PoisonError::into_inner)
 }

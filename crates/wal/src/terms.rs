@@ -1,19 +1,20 @@
-//! The terms of all entries, kept as runs: a log has few terms, however many entries.
+//! The terms of all entries, run-length encoded because a term usually has many entries.
 
 use std::collections::VecDeque;
 
 use crate::entry::Position;
 
-/// For each term, in order, the first index that has it.
+/// The position of the first entry of each term.
 ///
-/// Invariants: indexes and terms both strictly ascend.
+/// Invariant: both indexes and terms strictly ascend.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct TermRuns {
     runs: VecDeque<Position>,
 }
 
 impl TermRuns {
-    /// Notes the next entry; only a new term takes room. `None` if it cannot follow.
+    /// Records the next entry, which starts a run only if its term is new. Returns `None` if its
+    /// term is lower than that of the last run, or its index is not after the start of that run.
     #[must_use]
     pub(crate) fn push(&mut self, position: Position) -> Option<()> {
         if let Some(newest) = self.runs.back() {
@@ -28,14 +29,14 @@ impl TermRuns {
         Some(())
     }
 
-    /// Forgets all entries above `index`.
+    /// Removes the entries after `index`.
     pub(crate) fn truncate_after(&mut self, index: u64) {
         while self.runs.back().is_some_and(|run| run.index > index) {
             self.runs.pop_back();
         }
     }
 
-    /// Forgets all entries up to `index`; `last` is the last entry of the log.
+    /// Removes the entries up to and including `index`. `last` is the last index of the log.
     pub(crate) fn drop_through(&mut self, index: u64, last: u64) {
         if last <= index {
             self.runs.clear();
@@ -53,13 +54,13 @@ impl TermRuns {
         self.runs.clear();
     }
 
-    /// The term of an entry, if it is not below the first run.
+    /// The term of entry `index`, or `None` if it precedes the first run.
     pub(crate) fn term(&self, index: u64) -> Option<u64> {
         let after = self.runs.partition_point(|run| run.index <= index);
         self.runs.get(after.checked_sub(1)?).map(|run| run.term)
     }
 
-    /// The first index of each term, ascending.
+    /// The position of the first entry of each term, in ascending order.
     pub(crate) fn iter(&self) -> impl Iterator<Item = Position> + '_ {
         self.runs.iter().copied()
     }

@@ -1,6 +1,7 @@
-//! The log itself: what it knows, what may be asked of it, and how it begins and ends.
+//! The [`Wal`] type: its state, its accessors and the creation of a new log.
 //!
-//! Appending is in `append`, reading in `reader`, opening in `open`.
+//! Its other methods are in `append` (staging), `commit` (writing), `capacity` (disk space),
+//! `reader` (reading) and `open` (crash recovery).
 
 use std::collections::{BTreeMap, VecDeque};
 use std::io;
@@ -31,14 +32,15 @@ use crate::terms::TermRuns;
 
 pub(crate) const LOCK_NAME: &str = "LOCK";
 
-/// A log with one owner, which writes and syncs on the caller's thread.
+/// A write-ahead log with a single owner, which writes and syncs on the caller's thread.
 ///
 /// Invariants:
-/// - `start <= last`, and `runs` has the term of every index in between.
-/// - `recent` ends at `last`; it always holds the staged entries.
-/// - `segments` covers every committed entry that still counts; its newest one is `active`.
-/// - There is a `spare`, or somebody is `reserved` it, or neither; never both.
-/// - Once `poison` is set nothing is written any more.
+/// - `start <= last`, and `runs` has the term of every entry after `start` up to `last`.
+/// - `recent` ends at `last` and always contains the staged entries.
+/// - `segments` covers every committed entry that has not been truncated or dropped. Its newest
+///   segment is `active`.
+/// - At most one of `spare` and `reserved` is set.
+/// - No write starts after `poison` is set.
 #[derive(Debug)]
 pub struct Wal {
     pub(crate) disk: Arc<FileCache>,
@@ -47,27 +49,28 @@ pub struct Wal {
     pub(crate) segments: Segments,
     pub(crate) active: Active,
     pub(crate) spare: Option<PreparedSegment>,
-    /// The reservation on the successor that a job is making.
+    /// The reservation of the job that is creating the next segment.
     pub(crate) reserved: Option<Reservation>,
     pub(crate) attempts: u64,
-    /// Set when making the successor failed; cleared when trying again may help.
+    /// Set when a job failed to create the next segment, and cleared when a retry may succeed.
     pub(crate) is_creation_paused: bool,
-    /// The last attempt to make the next segment failed for want of space.
+    /// Whether the last attempt to create the next segment failed because the disk was full.
     pub(crate) lacks_space: bool,
-    /// Segments that nothing needs, to be removed by a job.
+    /// The sequence numbers of obsolete segments, which a job will remove.
     pub(crate) garbage: Vec<u64>,
-    /// Shared with every removal that is under way.
+    /// Every removal job holds a clone, so the reference count shows whether one is in flight.
     pub(crate) removals: Arc<()>,
-    /// Segments that were left without a sync; empty unless syncing is off.
+    /// Segments that were sealed without a sync. It is empty unless syncing is disabled.
     pub(crate) unsynced: Vec<(Arc<dyn File>, Arc<str>)>,
 
-    /// The log as its owner sees it, staged appends included.
+    /// The position before the first entry. Like `last`, `metadata` and `runs`, it includes staged
+    /// changes.
     pub(crate) start: Position,
     pub(crate) last: Position,
     pub(crate) metadata: Option<Metadata>,
     pub(crate) runs: TermRuns,
     pub(crate) recent: VecDeque<Entry>,
-    /// The memory that `recent` takes.
+    /// The memory use of `recent`.
     pub(crate) recent_bytes: u64,
     pub(crate) staged: Staged,
     pub(crate) ticket: Ticket,
@@ -77,28 +80,30 @@ pub struct Wal {
     pub(crate) committed_start: u64,
     /// Set while the log has a [`Reader`](crate::Reader).
     pub(crate) published: OnceLock<Arc<Published>>,
-    /// Entries whose payloads are damaged on the medium.
+    /// The entries whose payloads are corrupt on disk, by index.
     pub(crate) lost: BTreeMap<u64, Position>,
 
     pub(crate) poison: Option<Failure>,
     /// The batch that is being written.
     pub(crate) in_flight: Option<InFlight>,
-    /// Reused by every commit.
+    /// The buffers that every commit reuses.
     pub(crate) work: FlushPlan,
-    /// Shared with the flush that is out.
+    /// The writer, which is shared with the flush in flight.
     pub(crate) writer: Arc<Mutex<BatchWriter>>,
-    /// Reused by every append.
+    /// The buffer that every append reuses.
     pub(crate) scratch: Vec<Entry>,
-    /// Shared with everything that is handed out and may still touch the directory.
+    /// The directory lock. Flushes and jobs share it, because they can outlive the log and still
+    /// modify the directory.
     pub(crate) lock: Arc<Lock>,
 }
 
 impl Wal {
-    /// Makes a new, empty log, durable before this returns. Its first entry will have index 1.
-    /// It takes [`Options::segment_bytes`] of disk space at once.
+    /// Creates an empty log, which is durable when this returns. Its first entry will have index 1.
+    /// [`Options::segment_bytes`] of disk space are allocated immediately.
     ///
-    /// Fails with [`CreateError::Exists`] if the directory holds any segment. What a crash leaves
-    /// of an unfinished creation is not a log yet, and is removed by the next attempt.
+    /// Fails with [`CreateError::Exists`] if the directory contains any segment. A creation that
+    /// crashes before the first segment is renamed leaves only a temporary file, which the next
+    /// attempt removes.
     pub fn create(disk: Arc<dyn Disk>, options: Options) -> Result<Wal, CreateError> {
         options.validate()?;
         let disk = Arc::new(FileCache::new(disk));
@@ -162,14 +167,15 @@ impl Wal {
         Ok(Wal::assemble(disk, options, log_id, lock, segments, active))
     }
 
-    /// Whether a directory holds a log, whole or not.
+    /// Whether a directory contains a log, even an incomplete or corrupt one.
     pub fn exists(disk: &dyn Disk) -> io::Result<bool> {
         let names = disk.list()?;
-        // A salvage may have been interrupted when no segment had its name.
+        // A salvage may have been interrupted at a point where no file had a segment name.
         Ok(is_under_way(&names) || names.iter().any(|name| parse_segment_name(name).is_some()))
     }
 
-    /// A log whose every byte is durable, before terms, spare and damage are filled in.
+    /// Builds a log from segments that are fully durable. For an existing log, the caller then
+    /// fills in the terms, the spare segment and the corrupt entries.
     pub(crate) fn assemble(
         disk: Arc<FileCache>,
         options: Options,
@@ -220,28 +226,29 @@ impl Wal {
         self.start
     }
 
-    /// The last entry, staged ones included; equal to [`log_start`](Wal::log_start) if the log is
-    /// empty.
+    /// The position of the last entry, including staged entries. It equals
+    /// [`log_start`](Wal::log_start) if the log is empty.
     pub fn last(&self) -> Position {
         self.last
     }
 
-    /// The last entry that is durable. A staged truncation or reset lowers it at once.
+    /// The position of the last durable entry. Staging a truncation or a reset to a lower index
+    /// lowers it immediately.
     pub fn durable(&self) -> Position {
         self.durable
     }
 
-    /// The newest ticket of which everything is durable.
+    /// The highest ticket up to which all changes are durable.
     pub fn durable_ticket(&self) -> Ticket {
         self.durable_ticket
     }
 
-    /// The newest ticket that was given out.
+    /// The highest ticket that has been issued.
     pub fn newest_ticket(&self) -> Ticket {
         self.ticket
     }
 
-    /// The newest metadata, staged included.
+    /// The latest metadata, which may be only staged.
     pub fn metadata(&self) -> Option<Metadata> {
         self.metadata
     }
@@ -257,12 +264,12 @@ impl Wal {
         self.runs.term(index)
     }
 
-    /// The first index of each term that the log holds, ascending.
+    /// The position of the first entry of each term in the log, in ascending order.
     pub fn terms(&self) -> Vec<Position> {
         self.runs.iter().collect()
     }
 
-    /// The entries whose payloads are damaged on the medium, ascending.
+    /// The positions of the entries whose payloads are corrupt on disk, in ascending order.
     pub fn lost(&self) -> Vec<Position> {
         self.lost.values().copied().collect()
     }
@@ -272,12 +279,13 @@ impl Wal {
         self.log_id
     }
 
-    /// How many segment files hold entries or metadata that are still needed.
+    /// The number of segment files with entries or metadata that are still needed.
     pub fn segment_count(&self) -> usize {
         self.segments.len()
     }
 
-    /// The sequence numbers of those segments. The last one is being written.
+    /// The sequence numbers of the segments that are still needed. The last one is the active
+    /// segment.
     pub fn sequences(&self) -> RangeInclusive<u64> {
         self.segments.oldest_sequence().unwrap_or(self.active.sequence)..=self.active.sequence
     }
@@ -288,7 +296,7 @@ impl Wal {
         self.segments.before(index, distance_bytes)
     }
 
-    /// Where the directory of this log is, for messages.
+    /// The path of the log directory, for use in messages.
     pub fn path(&self) -> String {
         self.disk.path("")
     }
@@ -301,12 +309,12 @@ impl Wal {
         }
     }
 
-    /// Remembers a failed write for good.
+    /// Poisons the log permanently, and returns the error for the caller.
     pub(crate) fn poisoned(&mut self, failure: Failure) -> WalError {
         WalError::Poisoned(self.set_poison(failure))
     }
 
-    /// Poisons the log, tells its readers, and returns the first failure.
+    /// Poisons the log, notifies its readers, and returns the first failure.
     pub(crate) fn set_poison(&mut self, failure: Failure) -> Failure {
         let failure = self.poison.get_or_insert(failure);
         if let Some(published) = self.published.get() {
@@ -317,7 +325,7 @@ impl Wal {
 }
 
 impl Drop for Wal {
-    /// A job that outlives its log has nothing to make any more.
+    /// Cancels the pending segment creation, whose job may outlive the log, and notifies readers.
     fn drop(&mut self) {
         if let Some(reservation) = self.reserved.take() {
             reservation.cancel();
@@ -328,7 +336,7 @@ impl Drop for Wal {
     }
 }
 
-/// What readers need to know of the segment in use.
+/// Builds the index record of the active segment, through which readers access it.
 pub(crate) fn reading_view(active: &Active, extents: Extents) -> Segment {
     Segment {
         sequence: active.sequence,
@@ -344,7 +352,7 @@ pub(crate) fn reading_view(active: &Active, extents: Extents) -> Segment {
     }
 }
 
-/// Takes the lock of a directory; `None` if another owner has it.
+/// Locks the log directory. Returns `None` if another owner holds the lock.
 pub(crate) fn take_lock(disk: &dyn Disk) -> Result<Option<Lock>, Failure> {
     match disk.lock(LOCK_NAME) {
         Ok(lock) => Ok(Some(lock)),
@@ -353,7 +361,7 @@ pub(crate) fn take_lock(disk: &dyn Disk) -> Result<Option<Lock>, Failure> {
     }
 }
 
-/// Removes what an interrupted making of segments has left behind.
+/// Removes the temporary files of interrupted segment creations.
 pub(crate) fn remove_temporaries(disk: &dyn Disk) -> Result<(), Failure> {
     let names = disk.list().map_err(|error| Failure::new("list", disk.path(""), error))?;
     for name in names.iter().filter(|name| is_temporary_name(name)) {
