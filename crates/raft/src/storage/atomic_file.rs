@@ -1,6 +1,5 @@
-//! What is done in one way only to a directory, since a step that is forgotten in one of several
-//! copies is a promise that is lost: a file is replaced whole, a note is read, a data directory is
-//! locked.
+//! Shared file operations of a data directory: atomic replacement, small text files (notes), and
+//! locking. Each has a single implementation, because one omitted sync would break crash safety.
 
 use std::io;
 
@@ -8,9 +7,9 @@ use wal::{Disk, File, Lock};
 
 use super::data_dir::{DataDirError, LOCK};
 
-/// Writes a file and gives it its name, in place of an earlier one if there is one, durably. A
-/// power cut leaves the one or the other, whole: the new one is written under another name first,
-/// and what an earlier attempt left there goes.
+/// Creates or replaces a file, atomically and durably. It writes and syncs `NAME.new`, renames it
+/// and syncs the directory, so a crash leaves either the old or the complete new file. A temporary
+/// file from an earlier attempt is removed first.
 pub(super) fn replace_file(
     disk: &dyn Disk,
     name: &str,
@@ -28,7 +27,7 @@ pub(super) fn replace_file(
     Ok(file)
 }
 
-/// Replaces a note, or removes it if there is no text, durably.
+/// Durably replaces a note, or removes it if `text` is `None`.
 pub(super) fn set_note(disk: &dyn Disk, name: &str, text: Option<&str>) -> io::Result<()> {
     if let Some(text) = text {
         let write = |file: &dyn File| wal::disk::write_all_at(file, text.as_bytes(), 0);
@@ -40,11 +39,11 @@ pub(super) fn set_note(disk: &dyn Disk, name: &str, text: Option<&str>) -> io::R
     disk.sync()
 }
 
-/// No note is read beyond this.
+/// The maximum number of bytes that are read from a note.
 pub(super) const NOTE_BYTES_MAX: u64 = 64 << 10;
 
-/// Reads a note for people; `None` if there is none. That it is there may be all that counts, so
-/// what keeps it from being read is for the caller to judge.
+/// Reads a note. Returns `None` if it does not exist. A read error is returned as the inner result,
+/// because for some notes only their existence matters.
 pub(super) fn read_note(disk: &dyn Disk, name: &str) -> io::Result<Option<io::Result<String>>> {
     if !disk.list()?.iter().any(|listed| listed == name) {
         return Ok(None);
@@ -59,7 +58,7 @@ pub(super) fn read_note(disk: &dyn Disk, name: &str) -> io::Result<Option<io::Re
     Ok(Some(read()))
 }
 
-/// Takes the lock of a server's directory.
+/// Locks a data directory.
 ///
 /// # Errors
 /// The directory is in use, or the disk failed.

@@ -1,22 +1,22 @@
-//! Damaged entries of the log on the disk: what is still known of them, putting them back, and
-//! reading old segments again so that damage is found while others still have what it took.
+//! Corrupt log entries: reports them to the node, repairs them in place, and scrubs old segments so
+//! that corruption is found while other servers still have the entries.
 
 use super::entry::kind_of;
 use super::log_store::{LogError, LogStore};
 use crate::node::{CorruptEntry, Entry, Fetch, Index, Position, Term};
 
-/// What a fetch found.
+/// The result of reading entries from the log.
 #[derive(Debug)]
 pub enum ReadBack {
-    /// Entries, from the first one on that was asked for.
+    /// Consecutive entries, starting with the first requested one.
     Entries(Vec<Entry>),
-    /// The first one that was asked for is damaged.
+    /// The first requested entry is corrupt.
     Lost(CorruptEntry),
 }
 
 impl LogStore {
-    /// Reads entries back for the node. Damage to a payload is an answer; everything else that
-    /// goes wrong is not, and is never taken for the end of the log.
+    /// Reads entries for the node. A corrupt payload is reported as [`ReadBack::Lost`]. Any other
+    /// failure is an error, and is never treated as the end of the log.
     ///
     /// # Errors
     /// The disk failed, or more than a payload is damaged.
@@ -31,7 +31,7 @@ impl LogStore {
         }
     }
 
-    /// The entries that are known to be damaged, ascending.
+    /// The entries that are known to be corrupt, in ascending order.
     pub(super) fn lost_entries(&mut self) -> Result<Vec<CorruptEntry>, LogError> {
         let lost = self.wal.lost();
         lost.into_iter().map(|position| self.note_lost(position)).collect()
@@ -52,9 +52,9 @@ impl LogStore {
         !self.wal.lost().is_empty()
     }
 
-    /// Puts damaged entries back in their own places, durable before this returns. Those that the
-    /// log has let go of, while a write before this one was on its way, have none any more.
-    pub(super) fn put_back(&mut self, entries: &[Entry]) -> Result<(), LogError> {
+    /// Durably rewrites corrupt entries in place. Entries that were compacted while the repair was
+    /// queued behind another write are skipped.
+    pub(super) fn repair_entries(&mut self, entries: &[Entry]) -> Result<(), LogError> {
         let start = self.start().index;
         let payload = |entry: &Entry| wal::Position::new(entry.index.0, entry.term.0);
         let kept = entries.iter().filter(|entry| entry.index > start);
@@ -63,18 +63,18 @@ impl LogStore {
         repaired.map_err(|error| self.record_if_unreadable(error.into()))
     }
 
-    /// The next full segment to be read again, on whatever thread its owner likes. `None` when all
-    /// were read; the next call begins with the oldest.
+    /// Returns a job that verifies the next full segment and may run on any thread. Returns `None`
+    /// at the end of a pass; the next call then starts again with the oldest segment.
     pub fn scrub(&mut self) -> Option<wal::Scrub> {
         let scrub = self.wal.scrub(self.scrubbed);
         self.scrubbed = scrub.as_ref().map_or(0, wal::Scrub::sequence);
         scrub
     }
 
-    /// Takes note of what was found, and returns the entries whose damage is news.
+    /// Records the result of a scrub, and returns the newly found corrupt entries.
     ///
-    /// A segment that the machine had no descriptor or memory left for was not looked at. Nothing
-    /// is known of it then, and the next round reads it.
+    /// If the segment could not be read for lack of file descriptors or memory, that is not treated
+    /// as damage. The next pass reads the segment again.
     ///
     /// # Errors
     /// More than payloads are damaged, or the segment could not be read.
@@ -109,7 +109,7 @@ mod tests {
         }
     }
 
-    /// With the disk on a thread of its own, the log may be cut while a repair waits for a write.
+    /// With background writes, the log can be compacted while a repair is queued behind a write.
     #[test]
     fn a_repair_that_a_compaction_has_overtaken_is_over() {
         let medium = SimDisk::new();

@@ -65,8 +65,8 @@ impl DataDir {
     /// `draw`.
     ///
     /// Each successful call increments the boot number and takes a new nonce from `draw`. The nonce
-    /// distinguishes this start from a start of an older copy of the directory. If the directory is
-    /// refused, its identity is unchanged.
+    /// distinguishes this start from a start of an older copy of the directory. The identity of
+    /// another server or cluster is never modified.
     ///
     /// # Errors
     /// The directory is in use, belongs to another server or cluster, or is damaged.
@@ -96,7 +96,7 @@ impl DataDir {
             let (found, wanted) = (initial_cluster.name.clone(), wanted.to_string());
             return Err(DataDirError::OtherCluster { path: disk.path(""), found, wanted });
         }
-        // All checks have passed, so the directory may now be modified.
+        // The directory belongs to this server and cluster, so this start may be recorded.
         identity.count_start(draw().0)?;
         clear_unfinished_recovery(disk.as_ref(), identity.identity().recovery)?;
         act_on_rollback_report(active_dir.as_ref(), &mut identity, draw)?;

@@ -1,13 +1,14 @@
-//! A note in a server's directory that says that its log has forgotten things: left when a damaged
-//! log is made to open again without the part that cannot be accounted for. The log itself looks
-//! whole afterwards, so nothing else would keep the server from voting twice.
+//! The data loss marker, which prevents a server from starting after it has lost history.
+//!
+//! A salvage discards the damaged part of a log, which then looks intact. Without the marker, the
+//! server could start and vote twice in one term. A rolled-back directory gets the marker too.
 //!
 //! ```text
-//! lost-history    text for people: a line with the version, then what was given up, the most
-//!                 important first
+//! lost-history    text for the operator: a version line, then a description of the loss, the
+//!                 most important part first
 //! ```
 //!
-//! That the file is there is all that counts; one that rotted says the same.
+//! Only the existence of the file matters, so a corrupt marker has the same effect.
 
 use std::io;
 
@@ -21,27 +22,27 @@ use super::floor::Floor;
 const NAME: &str = "lost-history";
 const FIRST_LINE: &str = "lost history, version 1\n";
 
-/// Why history was not given up.
+/// The reason why a salvage failed.
 #[derive(Debug, Error)]
 pub enum SalvageLogError {
-    /// The note could not be left; the log was not touched.
+    /// The marker could not be written. The log is unchanged.
     #[error("cannot write the lost-history marker {path}: {source}")]
     Note {
         /// The directory.
         path: String,
-        /// What the operating system said.
+        /// The cause.
         source: io::Error,
     },
-    /// The note is there, and the log was not salvaged, or is to be salvaged again.
+    /// The marker was written, but the salvage did not finish and must be run again.
     #[error(transparent)]
     Log(#[from] OpenError),
 }
 
-/// Gives up what a plan says, and has the server of this directory never start with what is left.
-/// May be called again when it was interrupted, wherever that was.
+/// Salvages a log according to `plan`, and prevents the server from starting with the result. It
+/// can be retried after an interruption at any point.
 ///
-/// The note is durable before anything is given up: no crash leaves a log that opens and whose
-/// server does not know what it has forgotten.
+/// The marker is durable before the log is modified, so no crash leaves a shortened log without a
+/// marker.
 ///
 /// # Errors
 /// The disk failed, or the log cannot be salvaged in this way.
@@ -54,7 +55,7 @@ pub fn salvage_log(
     write_data_loss_marker(data_dir, account)
         .map_err(|source| SalvageLogError::Note { path: data_dir.path(""), source })?;
     let salvage = log.carry_out(plan)?;
-    // This comes last, because the plan of a repeated attempt depends on the floor.
+    // This comes last, because the plan of a retry depends on the floor.
     let reset = Floor::reset(data_dir);
     reset
         .map_err(|error| wal::Failure::new("reset the floor in", data_dir.path(""), error))
@@ -62,24 +63,24 @@ pub fn salvage_log(
     Ok(salvage)
 }
 
-/// Notes in a directory, durably, that the log in it has lost history. Every later start of the
-/// server refuses. An earlier note stays, above the new account, unless it says the same.
+/// Durably writes the marker, after which the server refuses to start. `account` is appended to the
+/// text of an existing marker, unless that text already contains it.
 ///
-/// To be called *before* the log is changed.
+/// Call this *before* the log is modified.
 ///
 /// # Errors
 /// The disk failed.
 pub fn write_data_loss_marker(disk: &dyn Disk, account: &str) -> io::Result<()> {
     let earlier = read_data_loss_marker(disk)?.unwrap_or_default();
     if !account.trim().is_empty() && earlier.contains(account.trim_end()) {
-        // It was written whole; that it is found after a power cut is not known.
+        // The file is complete, but its rename may not be durable yet.
         return disk.sync();
     }
     let text = format!("{FIRST_LINE}{earlier}{}\n", account.trim_end());
     replace_file(disk, NAME, |file| wal::disk::write_all_at(file, text.as_bytes(), 0)).map(drop)
 }
 
-/// What the note in a directory says, if there is one.
+/// The text of the marker in a directory, or `None` if there is no marker.
 ///
 /// # Errors
 /// The directory cannot be listed.

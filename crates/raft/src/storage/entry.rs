@@ -1,4 +1,4 @@
-//! Entries and positions as the write-ahead log has them: in numbers, with a tag for their kind.
+//! Converts entries and positions between the types of the node and those of the write-ahead log.
 
 use super::log_store::LogError;
 use crate::node::{Entry, EntryKind, Index, Payload, Position, Term};
@@ -13,7 +13,7 @@ pub(super) fn to_wal(entry: &Entry) -> wal::Entry {
     wal::Entry::with_checksum(entry.index.0, entry.term.0, tag, payload, checksum)
 }
 
-/// What an entry with this tag is for; `None` if no server writes such a tag.
+/// The kind of an entry with this tag; `None` if the tag is unknown.
 #[must_use]
 pub fn entry_kind(tag: u8) -> Option<EntryKind> {
     match tag {

@@ -6,6 +6,8 @@
 //! truncated, so an outdated floor is still valid. A missing or damaged record is ignored, which
 //! only disables this check. The record can therefore be written lazily and in place.
 //!
+//! The floor does not protect entries and votes that were written after its last update.
+//!
 //! ```text
 //! stopped-at    INDEX CRC         if this server was the only voter
 //!               INDEX TERM CRC    otherwise

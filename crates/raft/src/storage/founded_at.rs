@@ -1,6 +1,6 @@
-//! When this server founded its cluster. Only people are shown this: a server whose disk is not
-//! mounted may found a new, empty cluster, and its status says so on the first day. Directories of
-//! earlier versions lack the file, and those versions ignore it.
+//! The time at which this server bootstrapped its cluster, which is only displayed. A server whose
+//! disk is not mounted may bootstrap a new, empty cluster, so its status shows a bootstrap for the
+//! first day. Earlier versions neither write nor read the file.
 
 use std::io;
 
@@ -9,11 +9,11 @@ use wal::Disk;
 use super::atomic_file::{read_note, replace_file};
 use super::data_dir::{DataDir, DataDirError};
 
-/// The note's name. It holds the seconds since 1970, in digits.
+/// The file's name. It contains the Unix time in seconds, as a decimal number.
 const NAME: &str = "founded-at";
 
 impl DataDir {
-    /// Notes that this server founded its cluster at this time, in seconds since 1970.
+    /// Records that this server bootstrapped its cluster at this Unix time, in seconds.
     ///
     /// # Errors
     /// The disk failed.
@@ -22,8 +22,8 @@ impl DataDir {
             .map_err(|source| DataDirError::Io { path: self.path(NAME), source })
     }
 
-    /// When this server founded its cluster, in seconds since 1970. `None` if it did not, or if
-    /// that was not noted or cannot be read: nothing rests on it.
+    /// The Unix time in seconds at which this server bootstrapped its cluster. `None` if it did
+    /// not, or if the file is missing or unreadable, which is harmless.
     #[must_use]
     pub fn founded_at(&self) -> Option<u64> {
         read(self.notes().as_ref())

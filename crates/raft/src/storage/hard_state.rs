@@ -1,10 +1,10 @@
-//! Term and vote in bytes, as the log keeps them beside its entries.
+//! The encoding of the hard state (term and vote), which the WAL stores as its metadata.
 
 use super::log_store::LogError;
 use crate::node::{HardState, Incarnation, Member, NodeId, Term};
 
-/// The hard state as the log's metadata, little endian: version, term, incarnation of the vote,
-/// length of the vote's name (0 for none), the name.
+/// The format version. The fields are little endian: version u8, term u64, incarnation of the
+/// voted-for member u64, length of its ID u8 (0 if there is no vote), and the ID.
 const HARD_STATE_VERSION: u8 = 1;
 
 pub(super) fn encode_hard_state(state: HardState) -> Result<wal::Metadata, LogError> {
@@ -18,10 +18,10 @@ pub(super) fn encode_hard_state(state: HardState) -> Result<wal::Metadata, LogEr
     wal::Metadata::new(&bytes).map_err(|error| LogError::InvalidContent(error.to_string()))
 }
 
-/// The term and vote that a log's metadata stands for.
+/// Decodes the term and vote from the metadata of a log.
 ///
 /// # Errors
-/// It is not what a server writes.
+/// The bytes are not a valid hard state of this version.
 pub fn decode_hard_state(bytes: &[u8]) -> Result<HardState, LogError> {
     let decoded = || -> Option<HardState> {
         let (&version, rest) = bytes.split_first()?;

@@ -53,7 +53,7 @@ const VERSION_WITH_PREVIOUS: u16 = 2;
 /// The offset of the previous incarnation in a sector.
 const PREVIOUS_AT: usize = 112;
 /// The offsets of the two sectors in the file.
-const PLACES: [u64; 2] = [0, 4096];
+const OFFSETS: [u64; 2] = [0, 4096];
 const MAGIC: &[u8; 8] = b"KVCTLID1";
 /// The versions of a directory that was never recovered, and of one that was.
 const VERSION: u16 = 6;
@@ -160,13 +160,13 @@ pub(super) struct IdentityFile {
     path: String,
     sequence: u64,
     /// Whether one of the sectors was corrupt or unreadable when the file was opened.
-    is_rotten: bool,
+    is_damaged: bool,
     identity: Identity,
 }
 
 enum Sector {
     Valid(u64, Identity),
-    Rotten,
+    Corrupt,
     Version(u16),
 }
 
@@ -189,12 +189,12 @@ impl IdentityFile {
         let io = |source| IdentityError::Io { path: path.clone(), source };
         let file = replace_file(disk, NAME, |file| Self::write_new(file, &identity));
         let file = file.map_err(io)?;
-        Ok(Self { file, path, sequence: 2, is_rotten: false, identity })
+        Ok(Self { file, path, sequence: 2, is_damaged: false, identity })
     }
 
     /// Writes both copies to a file that will be renamed to the identity file. Does not sync it.
     pub(super) fn write_new(file: &dyn File, identity: &Identity) -> io::Result<()> {
-        PLACES.into_iter().zip(1..).try_for_each(|(place, sequence)| {
+        OFFSETS.into_iter().zip(1..).try_for_each(|(place, sequence)| {
             wal::disk::write_all_at(file, &encode(sequence, identity), place)
         })
     }
@@ -207,11 +207,11 @@ impl IdentityFile {
         // The page cache may have data that never reached the disk, so sync and bypass it.
         file.sync_all().map_err(io)?;
         file.drop_cache().map_err(io)?;
-        let sectors = PLACES.map(|place| read_sector(file.as_ref(), place));
+        let sectors = OFFSETS.map(|place| read_sector(file.as_ref(), place));
         if let [Sector::Version(version), _] | [_, Sector::Version(version)] = sectors {
             return Err(IdentityError::Version { path, version });
         }
-        let rotten = sectors.iter().any(|sector| matches!(sector, Sector::Rotten));
+        let rotten = sectors.iter().any(|sector| matches!(sector, Sector::Corrupt));
         let newest = sectors
             .into_iter()
             .filter_map(|sector| match sector {
@@ -222,16 +222,16 @@ impl IdentityFile {
         let Some((sequence, identity)) = newest else {
             return Err(IdentityError::Damaged { path });
         };
-        Ok(Self { file, path, sequence, is_rotten: rotten, identity })
+        Ok(Self { file, path, sequence, is_damaged: rotten, identity })
     }
 
     /// Durably records a new start with this nonce, and repairs a corrupt sector.
     pub(super) fn count_start(&mut self, nonce: u64) -> Result<(), IdentityError> {
-        let raise = if self.is_rotten { 2 } else { 1 };
+        let raise = if self.is_damaged { 2 } else { 1 };
         let boot = Boot(self.identity.boot.0 + raise);
         let identity = Identity { boot, nonce, ..self.identity.clone() };
         self.write(identity.clone())?;
-        if self.is_rotten {
+        if self.is_damaged {
             self.write(identity)?;
         }
         Ok(())
@@ -239,7 +239,7 @@ impl IdentityFile {
 
     /// Whether a sector was corrupt at opening. `count_start` repairs it.
     pub(super) fn was_repaired(&self) -> bool {
-        self.is_rotten
+        self.is_damaged
     }
 
     pub(super) fn identity(&self) -> &Identity {
@@ -273,7 +273,7 @@ impl IdentityFile {
     fn write(&mut self, identity: Identity) -> Result<(), IdentityError> {
         let io = |source| IdentityError::Io { path: self.path.clone(), source };
         let sequence = self.sequence + 1;
-        let [odd, even] = PLACES;
+        let [odd, even] = OFFSETS;
         let place = if sequence % 2 == 1 { odd } else { even };
         wal::disk::write_all_at(self.file.as_ref(), &encode(sequence, &identity), place)
             .map_err(io)?;
@@ -322,8 +322,8 @@ fn read_sector(file: &dyn File, place: u64) -> Sector {
     let mut sector = [0; SECTOR];
     match wal::disk::read_exact_at(file, &mut sector, place) {
         // A read error is treated as corruption, because the other copy may be intact.
-        Err(_) => Sector::Rotten,
-        Ok(()) => decode(&sector).unwrap_or(Sector::Rotten),
+        Err(_) => Sector::Corrupt,
+        Ok(()) => decode(&sector).unwrap_or(Sector::Corrupt),
     }
 }
 
@@ -444,7 +444,7 @@ mod tests {
         let mut last = Boot(2);
         for rotten in [0, 1, 0] {
             let file = disk.open(NAME).unwrap();
-            let place = PLACES[rotten] + 30;
+            let place = OFFSETS[rotten] + 30;
             wal::disk::write_all_at(file.as_ref(), &[0xff; 8], place).unwrap();
             let started = start();
             assert!(started.boot > last, "rotten sector {rotten}");
@@ -455,7 +455,7 @@ mod tests {
 
     #[test]
     fn a_stage_survives_the_rot_of_either_sector() {
-        for rotten in PLACES {
+        for rotten in OFFSETS {
             let directory = tempfile::tempdir().unwrap();
             let disk = wal::RealDisk::open(directory.path()).unwrap();
             let mut file = IdentityFile::create(disk.as_ref(), identity().member).unwrap();

@@ -1,5 +1,5 @@
-//! Looking at the directory of a server that does not run: whose it is, what it agreed to, and
-//! whether a start would find what it needs.
+//! Inspects the data directory of a stopped server: its identity, its initial cluster, and whether
+//! anything that a start needs is missing.
 
 use std::io;
 use std::sync::Arc;
@@ -20,23 +20,24 @@ use super::snapshot_store::{Origin, SnapshotOptions, SnapshotStore};
 use crate::bootstrap::InitialCluster;
 use crate::node::Index;
 
-/// What a directory says without its log's contents. Nobody can start a server on it meanwhile.
+/// The findings about a data directory, except for the contents of its log. The report holds the
+/// directory's lock, so no server can start on it.
 ///
-/// Nothing is written: on a [`wal::ReadOnlyDisk`] not even a missing lock file is made.
+/// Nothing is written. On a [`wal::ReadOnlyDisk`], not even a missing lock file is created.
 #[derive(Debug)]
 pub struct DataDirReport {
-    /// Who the server is, as far as that can be read.
+    /// The identity, if it is readable.
     pub identity: Option<Identity>,
-    /// One of the two copies of the identity is damaged. The next start writes it again.
+    /// Whether one of the two copies of the identity is damaged. The next start repairs it.
     pub is_identity_damaged: bool,
-    /// What the server agreed to found its cluster with, as far as that can be read.
+    /// The initial cluster, if it is readable.
     pub initial_cluster: Option<InitialCluster>,
-    /// Why a start would refuse, log apart: each of them is [`DataDirError::LostHistory`].
+    /// The reasons why a start would fail, other than the contents of the log. Each is a
+    /// [`DataDirError::LostHistory`].
     pub lost: Vec<DataDirError>,
-    /// The directory of the log, if there is one with a log in it.
+    /// The directory of the log, if it contains a log.
     pub log: Option<Arc<dyn Disk>>,
-    /// Where everything but lock and identity lies, if that is not the directory itself: it was
-    /// recovered.
+    /// The subdirectory of the active recovery, if the directory was recovered.
     pub active_dir: Option<Arc<dyn Disk>>,
     /// The floor that the server has recorded, if the record is valid.
     pub recorded_floor: Option<Floor>,
@@ -63,15 +64,15 @@ pub struct SnapshotHealth {
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct DamagedFile {
-    /// Its path.
+    /// The path of the file.
     pub path: String,
-    /// What is wrong with it.
+    /// A description of the damage.
     pub what: String,
-    /// What it is.
+    /// The kind of file.
     pub role: FileRole,
 }
 
-/// What a damaged file is.
+/// The kind of a damaged file.
 #[doc(hidden)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum FileRole {
@@ -86,7 +87,7 @@ pub enum FileRole {
 }
 
 impl DataDirReport {
-    /// Looks at a directory; `None` if it is not a server's.
+    /// Inspects a directory. Returns `None` if it is not a data directory.
     ///
     /// # Errors
     /// A server runs on it, a newer program wrote it, or the disk failed.
@@ -141,13 +142,13 @@ impl DataDirReport {
             };
             report.lost.push(DataDirError::LostHistory { path, what });
         }
-        let is_nobodys = report.identity.is_none() && report.lost.is_empty();
-        Ok((!is_nobodys).then_some(report))
+        let is_unused = report.identity.is_none() && report.lost.is_empty();
+        Ok((!is_unused).then_some(report))
     }
 
-    /// An index that the log must have held once: the server wrote the newest whole snapshot
-    /// itself, out of its log, or recorded it as the only voter. A start holds the log to it. Reads
-    /// every snapshot up to that one.
+    /// The index that the log must reach for the server to start. It is the higher of the last
+    /// index of the newest intact snapshot, if this server took that snapshot, and the floor that
+    /// the server recorded as the only voter. Reads the snapshots until it finds an intact one.
     ///
     /// # Errors
     /// The disk failed, or a newer program wrote a snapshot.
@@ -218,7 +219,7 @@ impl DataDirReport {
         Ok(health)
     }
 
-    /// Notes that history is lost, and goes on; any other error ends the inspection.
+    /// Adds a `LostHistory` error to `lost`. Any other error aborts the inspection.
     fn note<T>(&mut self, found: Result<T, DataDirError>) -> Result<Option<T>, DataDirError> {
         match found {
             Ok(found) => Ok(Some(found)),

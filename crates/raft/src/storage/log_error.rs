@@ -2,34 +2,34 @@
 
 use std::io;
 
-/// Why the log cannot be used. Every such error ends the server: what the disk holds is no longer
-/// known.
+/// The reason why the log cannot be used. Every such error stops the server, because the contents
+/// of the disk are no longer known.
 #[derive(Debug, thiserror::Error)]
 pub enum LogError {
-    /// It could not be made.
+    /// The log could not be created.
     #[error(transparent)]
     Create(#[from] wal::CreateError),
-    /// It could not be opened.
+    /// The log could not be opened.
     #[error(transparent)]
     Open(#[from] wal::OpenError),
-    /// An append was not possible.
+    /// An append was refused.
     #[error(transparent)]
     Append(#[from] wal::AppendError),
     /// A write or a sync failed.
     #[error(transparent)]
     Write(#[from] wal::WalError),
-    /// Entries could not be read back.
+    /// Entries could not be read.
     #[error(transparent)]
     Read(#[from] wal::ReadError),
-    /// Damaged entries could not be put back.
+    /// Corrupt entries could not be repaired.
     #[error(transparent)]
     Repair(#[from] wal::RepairError),
-    /// Entries could not be read back, nor could it be noted where.
+    /// Entries could not be read, and the segment could not be recorded for the next start.
     #[error("{cause}; recording this for the next start also failed: {source}")]
     NotNoted {
-        /// What ended the server.
+        /// The original error.
         cause: Box<LogError>,
-        /// Why it could not be noted.
+        /// The error from recording the segment.
         source: io::Error,
     },
     /// A file that a start needs was removed or replaced while the log was open.
@@ -38,13 +38,13 @@ pub enum LogError {
         /// The file.
         path: String,
     },
-    /// The log is whole, but what it says makes no sense.
+    /// The checksums of the log are valid, but its contents are not.
     #[error("the log has valid checksums but invalid content: {0}")]
     InvalidContent(String),
 }
 
 impl LogError {
-    /// Whether this is damage to the data, rather than a failure of the machine.
+    /// Whether the error indicates damaged data, rather than a system failure.
     #[must_use]
     pub fn is_damage(&self) -> bool {
         match self {
@@ -56,7 +56,7 @@ impl LogError {
         }
     }
 
-    /// The segment that could not be read, or written over where it was damaged.
+    /// The segment in which a read or a repair failed.
     pub(super) fn segment(&self) -> Option<u64> {
         match self {
             LogError::Read(error) | LogError::Repair(wal::RepairError::Read(error)) => {

@@ -1,5 +1,5 @@
-//! Where the disk is waited for: on the log's own thread, on another, or whenever its owner says.
-//! It is the same contract each time: an append that was submitted completes at once or later.
+//! Runs the log's writes inline, on a background thread, or under the control of a simulation. The
+//! contract is the same in each case: submitted appends complete in order, once they are durable.
 
 use std::fmt;
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError, mpsc};
@@ -9,15 +9,15 @@ use wal::{Flush, FlushDone};
 
 use super::log_store::LogStore;
 
-/// Where a log waits for its disk.
+/// The thread on which a log writes and syncs.
 #[derive(Clone, Debug)]
 pub enum LogIo {
-    /// On its own thread, which stands still meanwhile. There is no hand-over between threads in
-    /// the way of a write, and what comes while the disk works shares the next write.
+    /// The thread that owns the log, which blocks meanwhile. The write path has no handoff between
+    /// threads, and requests that arrive during a write share the next one.
     Inline,
-    /// On a thread of its own, which wakes the log's owner when a write is done.
+    /// A dedicated thread, which wakes the log's owner when a write has finished.
     Thread(Waker),
-    /// Nowhere, until the owner runs them: a simulation decides how late a disk is.
+    /// The caller of [`LogStore::run_flush`], so that a simulation controls the disk's latency.
     Manual,
 }
 
@@ -27,7 +27,7 @@ pub enum LogIo {
 pub enum WriteMode {
     /// On the owner's thread, as with [`LogIo::Inline`].
     Inline,
-    /// Where its [`LogIo`] says. Such a log starts in this mode.
+    /// As its [`LogIo`] specifies. Such a log starts in this mode.
     Background,
 }
 
@@ -47,7 +47,7 @@ impl LogStore {
     }
 }
 
-/// Has the owner of a log look after it soon. May be called on any thread.
+/// Wakes the owner of a log so that it polls the log. It may be called on any thread.
 #[derive(Clone)]
 pub struct Waker {
     wake: Arc<dyn Fn() + Send + Sync>,
@@ -66,19 +66,19 @@ impl fmt::Debug for Waker {
     }
 }
 
-/// Takes one write at a time to the disk.
+/// Runs background writes, one at a time.
 #[derive(Debug)]
 pub(super) struct Flusher {
     backend: Backend,
-    /// A write was taken away and not brought back.
+    /// Whether a write was started and its result has not been collected.
     is_busy: bool,
     mode: WriteMode,
 }
 
-/// A write that is done, and the time that the disk took for it.
+/// The result of a write, and its duration.
 pub(super) type TimedFlush = (FlushDone, Duration);
 
-/// Runs a write on this thread. The log only reports the time to its owner.
+/// Runs a write on this thread and measures it. The duration is only reported to the log's owner.
 fn run_timed(flush: Flush) -> TimedFlush {
     let begun = Instant::now();
     (flush.run(), begun.elapsed())
@@ -90,7 +90,7 @@ enum Backend {
     Manual { waiting: Option<Flush>, done: Option<TimedFlush> },
 }
 
-/// A write that is done, until its log takes it.
+/// Holds the result of a write until the log collects it.
 #[derive(Debug, Default)]
 struct Slot {
     state: Mutex<SlotState>,
@@ -100,9 +100,9 @@ struct Slot {
 #[derive(Debug, Default)]
 struct SlotState {
     done: Option<TimedFlush>,
-    /// The thread has ended; nothing more will be done.
+    /// Whether the thread has exited, so that no further result will arrive.
     has_thread_exited: bool,
-    /// The owner waits for `filled`. A notification costs a system call even if it does not.
+    /// Whether the owner waits for `filled`. Notifying costs a system call even without a waiter.
     is_awaited: bool,
 }
 
@@ -112,7 +112,7 @@ impl Slot {
     }
 }
 
-/// Tells the log if its thread ends, by a panic too: it must not wait for ever.
+/// Notifies the log when the thread exits or panics, so that the log does not wait forever.
 struct ThreadExitGuard {
     slot: Arc<Slot>,
     waker: Waker,
@@ -127,8 +127,8 @@ impl Drop for ThreadExitGuard {
 }
 
 impl Flusher {
-    /// A flusher that works this way; none for a log that waits in place, or where there can be no
-    /// thread.
+    /// Creates the flusher for `log_io`. Returns `None` for inline writes, or if the thread cannot
+    /// be spawned.
     pub(super) fn start(log_io: &LogIo) -> Option<Self> {
         let backend = match log_io {
             LogIo::Inline => None,
@@ -138,23 +138,23 @@ impl Flusher {
         backend.map(|backend| Self { backend, is_busy: false, mode: WriteMode::Background })
     }
 
-    /// Whether a write is on its way, or done and not yet taken back.
+    /// Whether a write is in flight, or has finished and has not been collected.
     pub(super) fn is_busy(&self) -> bool {
         self.is_busy
     }
 
-    /// Takes a write to the disk.
+    /// Starts a write.
     pub(super) fn run(&mut self, flush: Flush) {
         assert!(!self.is_busy, "one write is under way at a time");
         self.is_busy = true;
         match &mut self.backend {
-            // A thread that is gone has marked the slot; the log finds that.
+            // If the thread has exited, it has marked the slot, and `is_done` reports that.
             Backend::Thread { sender, .. } => drop(sender.send(flush)),
             Backend::Manual { waiting, .. } => *waiting = Some(flush),
         }
     }
 
-    /// Whether a write is done, or never will be.
+    /// Whether the write in flight has finished, or its thread has exited.
     pub(super) fn is_done(&self) -> bool {
         self.is_busy
             && match &self.backend {
@@ -166,7 +166,8 @@ impl Flusher {
             }
     }
 
-    /// Takes back a write that is done. `None` while there is none, or if its thread is gone.
+    /// Collects the result of a write. Returns `None` if there is none yet, or if the thread exited
+    /// without one.
     pub(super) fn take_done(&mut self) -> Option<TimedFlush> {
         let taken = match &mut self.backend {
             Backend::Thread { done, .. } => done.lock().done.take(),
@@ -176,7 +177,7 @@ impl Flusher {
         taken
     }
 
-    /// Waits for the write that is out, if any, and takes it back.
+    /// Waits for the write in flight, if any, and collects its result.
     pub(super) fn wait(&mut self) -> Option<TimedFlush> {
         self.run_waiting();
         if let Backend::Thread { done, .. } = &self.backend
@@ -191,7 +192,7 @@ impl Flusher {
         self.take_done()
     }
 
-    /// Runs the write that waits for its owner to say so.
+    /// Runs the pending write of a manual flusher.
     pub(super) fn run_waiting(&mut self) {
         if let Backend::Manual { waiting, done } = &mut self.backend
             && let Some(flush) = waiting.take()
@@ -216,7 +217,7 @@ fn start_thread(waker: Waker) -> Option<Backend> {
     let slot = Arc::clone(&done);
     let thread = std::thread::Builder::new().name("log-disk".into()).spawn(move || {
         let ThreadExitGuard { slot, waker } = &ThreadExitGuard { slot, waker };
-        // It ends when the log is closed.
+        // The loop ends when the log is closed and drops the sender.
         for flush in taken {
             let result = run_timed(flush);
             let mut state = slot.lock();

@@ -1,5 +1,13 @@
-//! The node's log on the disk: its appends become batches of the write-ahead log, with hard state,
-//! truncation and entries in one write.
+//! Stores the node's log in the write-ahead log (WAL).
+//!
+//! [`LogStore::submit`] stages an append, with its hard state, truncation and entries.
+//! [`LogStore::complete`] writes and syncs all staged appends together (group commit). At most one
+//! write is in flight; appends that arrive meanwhile are queued for the next.
+//!
+//! The ticket of an append is returned only after the append is durable, and tickets are returned
+//! in order. The node acknowledges nothing before it has the ticket, so a crash loses only
+//! unacknowledged data. A failed write or sync is never retried, because the contents of the disk
+//! are unknown afterwards.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -21,23 +29,23 @@ use crate::node::{
     StateMachineStatus, Term, Ticket,
 };
 
-/// How the log is kept.
+/// The settings of the log and the snapshots.
 #[derive(Clone, Debug)]
 pub struct LogOptions {
-    /// The log's own settings.
+    /// The settings of the WAL.
     pub wal: wal::Options,
-    /// Entries handed to the node at the start, in bytes.
+    /// The maximum size of the newest entries that the node gets in memory at startup, in bytes.
     pub recent_bytes_max: u64,
-    /// Where the next segment is made ready.
+    /// The thread that preallocates the next segment.
     pub preallocation: Preallocation,
     /// How snapshots are written and sent.
     pub snapshots: SnapshotOptions,
-    /// Where the disk is waited for.
+    /// The thread that writes and syncs the log.
     pub log_io: LogIo,
 }
 
 impl Default for LogOptions {
-    /// The settings of a server that has no reason to differ.
+    /// The default settings of a server.
     fn default() -> Self {
         Self {
             wal: wal::Options::default(),
@@ -50,94 +58,94 @@ impl Default for LogOptions {
 }
 
 impl LogOptions {
-    /// The default settings, with segments of this size: a log takes at least two of them on the
-    /// disk, and a command has at most a quarter of one.
+    /// The default settings, with segments of this size. A log occupies at least two segments, and
+    /// a command is limited to a quarter of a segment.
     #[must_use]
     pub fn with_segment_bytes(segment_bytes: u64) -> Self {
         Self { wal: wal::Options::with_segment_bytes(segment_bytes), ..Self::default() }
     }
 }
 
-/// What is known of the log before it is opened.
+/// The snapshot on which the log is opened. It determines which entries are verified.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum SnapshotBasis {
-    /// Nothing: every entry is read and verified.
+    /// There is no snapshot, so every entry is verified.
     Nothing,
-    /// There is a snapshot up to this index that another server sent. Only what lies behind it is
-    /// verified. It proves nothing about the log.
+    /// Another server sent a snapshot up to this index. Only later entries are verified. The
+    /// snapshot does not prove that this log ever reached the index.
     Received(Index),
-    /// There is a snapshot up to this index that was made out of this log, which therefore
-    /// reached that far, durably.
+    /// This server took a snapshot up to this index. Only later entries are verified, and the log
+    /// must reach the index, because those entries were durable.
     Own(Index),
 }
 
-/// Where the next segment of the log is made ready, ahead of its use.
+/// The thread that preallocates the next segment of the log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Preallocation {
-    /// On the log's own thread, when it is noticed that one is wanted.
+    /// The thread that owns the log, which blocks meanwhile.
     Inline,
-    /// On a helper thread, so that no append waits for it.
+    /// A background thread, so that appends do not wait for it.
     Thread,
 }
 
-/// What a start found, for the people who watch.
+/// What a start has found in the log, for reporting to the operator.
 #[derive(Clone, Debug)]
 pub struct LogFindings {
-    /// Entries in the log.
+    /// The number of entries in the log.
     pub entries: u64,
-    /// An unfinished last write that was discarded, if any.
+    /// The torn tail that was discarded, if any.
     pub torn_tail: Option<TornTail>,
-    /// A part that could not be read and was discarded, since a snapshot covers it.
+    /// A description of an unreadable segment that was discarded because a snapshot covers it.
     pub discarded: Option<String>,
-    /// The log has lost its end, which reached at least this index. A leader sends it again.
+    /// The index of the floor, if the log ends before it. A leader resends the lost entries.
     pub lost_through: Option<Index>,
 }
 
-/// An unfinished last write, of which nothing says that it was ever acknowledged.
+/// An incomplete write at the end of the log, with no evidence that it was ever acknowledged.
 #[derive(Clone, Debug)]
 pub struct TornTail {
     /// The number of the segment.
     pub segment: u64,
-    /// Where in it.
+    /// The offset of the write in the segment.
     pub offset: u64,
-    /// How many bytes from there on were written.
+    /// The number of bytes that were written from that offset on.
     pub bytes: u64,
 }
 
-/// The log.
+/// A server's Raft log and hard state, stored in a WAL.
 #[derive(Debug)]
 pub struct LogStore {
     pub(super) wal: wal::Wal,
     pub(super) options: wal::Options,
     pub(super) preallocation: Preallocation,
-    /// Threads that make the next segment or remove old ones.
+    /// Threads that create the next segment or remove old ones.
     pub(super) job_threads: Vec<JobThread>,
-    /// How often to try again to make the next segment, after that has failed.
+    /// Delays the next attempt to create a segment after a failure.
     pub(super) segment_backoff: Backoff,
-    /// The same, where it was space that was missing.
+    /// Delays the next attempt to create a segment after the disk was full.
     pub(super) space_backoff: Backoff,
     /// False while the next snapshot needs the space that another segment would take.
     pub(crate) may_grow: bool,
-    /// What ends the server the next time that it is asked for something.
+    /// An error that the next call of `complete` returns, which stops the server.
     pub(super) fatal_error: Option<LogError>,
     /// Appends that were staged and not yet committed.
     staged: Vec<Ticket>,
-    /// Takes writes to the disk elsewhere; `None` where they are waited for in place.
+    /// Runs writes in the background; `None` if they always run inline.
     pub(super) flusher: Option<Flusher>,
-    /// The time of the writes that have ended since the replica's owner last took it.
+    /// The total duration of the writes that have finished since the replica's owner last took it.
     pub(crate) write_time: Option<Duration>,
     /// The size of all entries that were passed to the log since it was opened.
     pub(crate) written_bytes: u64,
     /// The size of the entries that the log had after the snapshot at the start.
     pub(crate) replay_bytes: u64,
-    /// What the flusher is writing.
+    /// The appends of the write in flight.
     flushing: Vec<Ticket>,
-    /// What was submitted while it was writing, and what its entries count for.
+    /// The appends that were submitted during the write in flight. `queued_bytes` is their size.
     queue: VecDeque<Append>,
     pub(super) queued_bytes: u64,
-    /// The segment that was read again last.
+    /// The segment that was last scrubbed.
     pub(super) scrubbed: u64,
-    /// A new start of the log was staged and not yet committed.
+    /// Whether a compaction was staged and not yet committed.
     pub(super) compacted: bool,
     /// The directory that records the floor, and which segments could not be read.
     pub(super) notes: Option<Arc<dyn Disk>>,
@@ -146,11 +154,11 @@ pub struct LogStore {
 }
 
 impl LogStore {
-    /// Makes the log of a new cluster: term 1, and the configuration as its first entry. Returns
-    /// which log that is.
+    /// Creates the log of a new cluster, with term 1 and the configuration as its first entry.
+    /// Returns the ID of the log.
     ///
     /// # Errors
-    /// The disk refuses, or there is a log already.
+    /// The disk failed, or a log already exists.
     pub fn create_with_members(
         disk: Arc<dyn Disk>,
         options: &LogOptions,
@@ -166,15 +174,15 @@ impl LogStore {
         Self::begin(disk, options, term, Some(entry))
     }
 
-    /// Makes the log of a server that joins a cluster: it has promised nothing and knows nothing.
+    /// Creates the log of a joining server, with term 0, no vote and no entries.
     ///
     /// # Errors
-    /// The disk refuses, or there is a log already.
+    /// The disk failed, or a log already exists.
     pub fn create(disk: Arc<dyn Disk>, options: &LogOptions) -> Result<wal::LogId, LogError> {
         Self::begin(disk, options, Term(0), None)
     }
 
-    /// Makes a log with a promise, and with an entry if there is one already.
+    /// Creates a log with this term, no vote and an optional first entry.
     pub(super) fn begin(
         disk: Arc<dyn Disk>,
         options: &LogOptions,
@@ -194,7 +202,7 @@ impl LogStore {
         Ok(log_id)
     }
 
-    /// Whether a log holds more than its making put there.
+    /// Whether a log has any entry, term or vote that its creation did not write.
     pub(super) fn was_used(log: &wal::Summary) -> Result<bool, LogError> {
         let grown = log.last.index > 1 || log.last.term > 1;
         let promised = match log.metadata {
@@ -207,7 +215,7 @@ impl LogStore {
         Ok(promised || grown)
     }
 
-    /// Opens the log of a founded server, verifying what no snapshot covers.
+    /// Opens the log of a cluster member, and verifies the entries that no snapshot covers.
     ///
     /// # Errors
     /// The log is damaged, or the disk fails.
@@ -280,20 +288,20 @@ impl LogStore {
             discarded: None,
             lost_through: None,
         };
-        // Otherwise the replica first decides whether its next snapshot needs that space.
+        // If space is short, the replica first decides whether its next snapshot needs it.
         if has_room {
             store.preallocate_next()?;
         }
         Ok((store, findings))
     }
 
-    /// Where to note from now on which segments could not be read.
+    /// Sets the directory in which unreadable segments and the floor are recorded.
     pub(super) fn record_unreadable_segments_in(&mut self, disk: Arc<dyn Disk>) {
         self.notes = Some(disk);
     }
 
-    /// An error is about to end the server. If it came from reading the log, or from putting
-    /// something back, the next start must look there, or it would end at the same place.
+    /// Records the segment in which a fatal read or repair error occurred, and returns the error.
+    /// The next start verifies that segment. Otherwise the server would fail there again.
     pub(super) fn record_if_unreadable(&self, error: LogError) -> LogError {
         let (Some(notes), Some(segment)) = (&self.notes, error.segment()) else { return error };
         match record_unreadable_segment(notes.as_ref(), segment) {
@@ -302,8 +310,8 @@ impl LogStore {
         }
     }
 
-    /// Has the next [`complete`](Self::complete) end the server with this error, which came up
-    /// where nobody could act on it.
+    /// Makes the next [`complete`](Self::complete) return this fatal error. This is for callers
+    /// that cannot return an error themselves.
     pub(crate) fn fail_with(&mut self, error: LogError) {
         self.fatal_error.get_or_insert(error);
     }
@@ -315,7 +323,8 @@ impl LogStore {
         }
     }
 
-    /// What the node starts from: everything behind `after`, which a snapshot covers.
+    /// Reads the state from which the node is restored. A snapshot covers the entries up to
+    /// `after`, so only later ones are read.
     pub(super) fn durable_state(
         &mut self,
         recent_bytes_max: u64,
@@ -331,7 +340,7 @@ impl LogStore {
         let mut next = after.max(start.index).next();
         while next <= last.index {
             if lost.binary_search_by_key(&next, |lost| lost.position.index).is_ok() {
-                // What is kept in memory has no gaps.
+                // The in-memory entries must be contiguous, so they restart after a corrupt entry.
                 recent.clear();
                 recent_bytes = 0;
                 next = next.next();
@@ -370,10 +379,10 @@ impl LogStore {
         })
     }
 
-    /// Takes an append. It is on the disk once [`complete`](Self::complete) returns its ticket.
+    /// Submits an append. It is durable once [`complete`](Self::complete) returns its ticket.
     ///
     /// # Errors
-    /// There is no room, an earlier write failed, or a payload does not match its checksum. Nothing
+    /// The log is full, an earlier write failed, or a payload does not match its checksum. No part
     /// of the append was written.
     pub fn submit(&mut self, append: Append) -> Result<(), LogError> {
         match append.entries.iter().find(|entry| !entry.payload.is_intact()) {
@@ -398,7 +407,7 @@ impl LogStore {
         let Append { ticket, hard_state, reset, truncate_after, entries, repairs } = append;
         self.staged.push(ticket);
         if !repairs.is_empty() {
-            self.put_back(&repairs)?;
+            self.repair_entries(&repairs)?;
         }
         let mut metadata = hard_state.map(encode_hard_state).transpose()?;
         let mut truncate_after = truncate_after.map(|index| index.0);
@@ -407,8 +416,8 @@ impl LogStore {
         if !is_control && entries.is_empty() {
             return Ok(());
         }
-        // What does not fit into one batch becomes several, each whole: a prefix of an append is
-        // no promise, for nothing is acknowledged before all of it is durable.
+        // An append that exceeds the batch limit is split into several batches. A crash may leave a
+        // prefix of them, which is safe because nothing is acknowledged until all are durable.
         let mut entries = entries.iter().map(to_wal).peekable();
         let mut is_first = is_control;
         while std::mem::take(&mut is_first) || entries.peek().is_some() {
@@ -434,12 +443,13 @@ impl LogStore {
         Ok(())
     }
 
-    /// Writes and syncs everything submitted, as one batch; returns its tickets in order. Where the
-    /// disk is waited for elsewhere, begins to write what it can and returns what is done by now.
+    /// Writes and syncs all submitted appends together, and returns their tickets in order. In
+    /// background mode it does not block: it starts the next write if possible, and returns the
+    /// tickets of the write that has finished, if any.
     ///
     /// # Errors
-    /// The write or the sync failed, or the file was removed. Nothing is retried: what the disk
-    /// holds is unknown, and the server must stop.
+    /// The write or the sync failed, or the file was removed. The operation is not retried, because
+    /// the contents of the disk are unknown. The server must stop.
     pub fn complete(&mut self) -> Result<Vec<Ticket>, LogError> {
         let tickets = self.write()?;
         if !tickets.is_empty() {
@@ -452,7 +462,7 @@ impl LogStore {
         if let Some(fatal_error) = self.fatal_error.take() {
             return Err(fatal_error);
         }
-        let mut complete = self.complete_elsewhere()?;
+        let mut complete = self.complete_in_background()?;
         if self.is_flushing() || self.write_mode() == WriteMode::Background {
             return Ok(complete);
         }
@@ -467,13 +477,13 @@ impl LogStore {
         Ok(complete)
     }
 
-    fn complete_elsewhere(&mut self) -> Result<Vec<Ticket>, LogError> {
+    fn complete_in_background(&mut self) -> Result<Vec<Ticket>, LogError> {
         let Some(flusher) = &mut self.flusher else { return Ok(Vec::new()) };
         let mut complete = Vec::new();
         if flusher.is_done() {
-            // Its thread is gone, and nobody knows what it has written.
+            // Without a result, the thread has exited and the outcome of the write is unknown.
             let done = flusher.take_done().ok_or(wal::WalError::Stopped)?;
-            complete = self.take_back(done)?;
+            complete = self.finish_flush(done)?;
         }
         let may_begin = !self.is_flushing() && self.write_mode() == WriteMode::Background;
         if may_begin && (!self.staged.is_empty() || self.compacted) {
@@ -483,7 +493,7 @@ impl LogStore {
                     self.flushing = std::mem::take(&mut self.staged);
                     flusher.run(flush);
                 }
-                // There is nothing to write: only places in the order.
+                // The staged appends have nothing to write, so they are complete.
                 _ => complete.append(&mut self.staged),
             }
         }
@@ -495,9 +505,9 @@ impl LogStore {
         self.write_time = Some(self.write_time.map_or(took, |earlier| earlier + took));
     }
 
-    /// A write has come back; what was submitted meanwhile is the next. All of it fits into one
-    /// batch, since the room that was given ends where a batch does.
-    fn take_back(&mut self, (done, took): TimedFlush) -> Result<Vec<Ticket>, LogError> {
+    /// Finishes a background write, and stages the appends that were queued meanwhile. They fit
+    /// into one batch, because `free_bytes` never offers more than a batch.
+    fn finish_flush(&mut self, (done, took): TimedFlush) -> Result<Vec<Ticket>, LogError> {
         self.add_write_time(took);
         let _ = self.wal.finish_commit(done)?;
         self.preallocate_next()?;
@@ -509,19 +519,19 @@ impl LogStore {
         Ok(complete)
     }
 
-    /// Whether a write is on its way to the disk, elsewhere.
+    /// Whether a background write is in flight.
     #[must_use]
     pub fn is_flushing(&self) -> bool {
         self.flusher.as_ref().is_some_and(Flusher::is_busy)
     }
 
-    /// Runs the write that waits for its owner to do so; see [`LogIo::Manual`].
+    /// Runs the pending write of a log with [`LogIo::Manual`].
     pub fn run_flush(&mut self) {
         self.flusher.iter_mut().for_each(Flusher::run_waiting);
     }
 
-    /// Whether [`complete`](Self::complete) has something to do: to write what was submitted, to
-    /// take back what was written, or to say that the log is broken.
+    /// Whether [`complete`](Self::complete) has work to do: appends to write, a finished write to
+    /// collect, or an error to report.
     #[must_use]
     pub fn is_pending(&self) -> bool {
         match &self.flusher {
@@ -531,11 +541,11 @@ impl LogStore {
         }
     }
 
-    /// Entries of the log. An error is never taken for the end of the log.
+    /// Reads entries. A read error is returned, and never treated as the end of the log.
     pub(super) fn entries(&self, fetch: &Fetch) -> Result<Vec<Entry>, LogError> {
         let entries = self.wal.read(fetch.from.0, fetch.to.0, fetch.bytes_max)?;
         let mut entries = entries.into_iter().map(from_wal).collect::<Result<Vec<_>, _>>()?;
-        // The log counts payloads alone.
+        // The WAL counts only payloads toward the limit, whereas the node counts overhead too.
         let mut bytes = 0;
         let fits = |entry: &&Entry| {
             bytes += entry.bytes();
@@ -546,16 +556,16 @@ impl LogStore {
         Ok(entries)
     }
 
-    /// Closes the log, so that the next start can tell that nothing was lost.
+    /// Closes the log cleanly, so that the next start can verify that its end is intact.
     ///
     /// # Errors
-    /// The disk failed; what was complete before is still durable.
+    /// The disk failed. Appends that had completed are still durable.
     pub fn close(mut self) -> Result<(), LogError> {
         if self.is_flushing()
             && let Some(flusher) = &mut self.flusher
         {
             let done = flusher.wait().ok_or(wal::WalError::Stopped)?;
-            self.take_back(done)?;
+            self.finish_flush(done)?;
         }
         while let Some(job_thread) = self.job_threads.pop() {
             self.await_job(&job_thread)?;
@@ -565,8 +575,8 @@ impl LogStore {
     }
 }
 
-/// What a batch takes beside its entries, at most.
+/// The maximum size of a batch in addition to its entries.
 pub(super) const BATCH_MARGIN_BYTES: u64 = 1024;
 
-/// Entries read at once while the whole log is gone through.
+/// The maximum size of the entries in one read while the whole log is scanned.
 const PORTION_BYTES: u64 = 4 << 20;

@@ -1,27 +1,28 @@
-//! What a server keeps on its disk: who it is ([`Identity`]), what its cluster was founded with
-//! ([`DataDir`]), its log ([`LogStore`]) and its snapshots ([`SnapshotStore`]).
+//! A server's persistent state: its [`Identity`], its initial cluster ([`DataDir`]), its log
+//! ([`LogStore`]) and its snapshots ([`SnapshotStore`]).
 //!
-//! A data directory:
+//! The layout of a data directory:
 //!
 //! ```text
-//! LOCK        held while a server runs on it
-//! identity    two sectors: name, incarnation, this start, how far founding has come
-//! founding    the pairs that its cluster is founded with, once it agreed to them or was taken in
-//! founded-at  when this server founded its cluster, if it did
-//! stopped-at  the `Floor`: how far the log was committed when the server stopped or crashed
-//! log/        the write-ahead log
-//! boots       the latest start of each other server that was seen
-//! suspect     only after a read of the log failed: segments that the next start reads in full
-//! lost-history    only after a lossy repair: the server must not start with what is left
-//! stale-address   only after the cluster has changed this server's address: the configured one
-//! quarantined     only while the state machine may be wrong: why
-//! restoring   only while a snapshot is restored: no server starts; it becomes the identity
-//! snapshots/  the state machine at some indexes, each a file of its own, and their attachments
+//! LOCK           locked while a server or a tool uses the directory
+//! identity       the server ID, incarnation, boot number and bootstrap stage, in two copies
+//! founding       the initial name and members of the cluster
+//! founded-at     the time at which this server bootstrapped the cluster, if it did
+//! stopped-at     the `Floor`: a committed entry that the log must reach
+//! log/           the write-ahead log
+//! boots          the latest known epoch of each peer
+//! suspect        after a failed log read: the segments that the next start verifies in full
+//! lost-history   after a lossy repair or a rollback: prevents the server from starting
+//! stale-address  after the cluster has changed this server's address: the configured address
+//! quarantined    while the state machine may be wrong: the reason
+//! restoring      during a snapshot restore: prevents a start, and becomes the identity
+//! snapshots/     one file for each snapshot of the state machine, and the attachments
 //! ```
 //!
-//! After a recovery ([`QuorumLossRecovery`]) all but lock and identity lies in `recovered-N/`.
+//! After a [`QuorumLossRecovery`], all files except the lock and the identity are in
+//! `recovered-N/`.
 //!
-//! [`DataDirReport`] looks at all of it without touching anything.
+//! [`DataDirReport`] inspects a data directory without modifying it.
 
 mod atomic_file;
 mod attachments;

@@ -1,25 +1,30 @@
-//! The latest epoch of every other server's directory, so that a directory that was rolled back is
-//! refused, also after all servers were stopped.
+//! Records the latest epoch of each peer's data directory, to detect a peer that was rolled back,
+//! even after all servers have restarted.
 //!
-//! A server whose directory was replaced by an older copy has forgotten votes and entries, and its
-//! boot number tells, or, if that has grown to the same again, the nonce that was drawn for it.
-//! A server that has seen another epoch must not count its votes, so both are durable here before
-//! anything that the other server sends under them is acted upon. With them stands the term that
-//! the directory knew then, so that one is known that has forgotten even that its server was a
-//! member. That costs one write and one sync for each start of another server, and one when it
-//! becomes a member, in a file that was allocated beforehand:
+//! A server whose directory was replaced with an older copy has forgotten votes and entries, so its
+//! votes and acknowledgements must not count. It is detected by any of these:
+//!
+//! - Its boot number is lower than the recorded one.
+//! - Its boot number is the same, but its nonce differs.
+//! - It has restarted with a term below one that it had before. This includes term 0, in a copy
+//!   from before the server became a member.
+//!
+//! A peer's new boot number and nonce are made durable here before any message of that start is
+//! processed. This costs one write and one sync for each start of a peer, and one more when the
+//! peer becomes a member. Later terms of the same start are tracked only in memory. The file is
+//! preallocated:
 //!
 //! ```text
-//! two slots of 8192 bytes, written in turn, little endian:
+//! two slots of 8192 bytes, written alternately, little endian:
 //!   0  magic "KVCTLBTS"   8  version u16   10  count u16   12  length u32 of what follows byte 24
 //!  16  sequence u64
 //!  24  count times: incarnation u64, boot u64, nonce u64, term u64, length of the name u8, name
 //!                                                                        at the end, crc32 of all
 //! ```
 //!
-//! The slot with the higher sequence counts. If one is rotten the other one tells what was known
-//! before the latest write; if both are, this server has forgotten, says so, and goes on: it
-//! promised nothing by what it has seen.
+//! The slot with the higher sequence number is current. A torn write or corruption of one slot
+//! loses at most the latest update. If both are corrupt, the server reports that and starts anyway:
+//! the loss weakens rollback detection, but does not affect this server's own votes or entries.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -38,31 +43,31 @@ const HEADER_BYTES: usize = 24;
 const SLOT_BYTES: usize = 8192;
 const SLOTS: [u64; 2] = [0, SLOT_BYTES as u64];
 
-/// So many fit, with the longest of names.
+/// The number of records that fit into a slot if all IDs have the maximum length.
 const MEMBERS_MAX: usize = (SLOT_BYTES - HEADER_BYTES - 4) / (33 + NodeId::BYTES_MAX);
 
-/// With so many peers met, those that nobody knows are forgotten.
+/// The size of `met` at which unknown peers are evicted from it.
 const MET_MAX: usize = 128;
 
-/// Decides whether the directory of another server was rolled back to an older copy: by what is
-/// durable here of every peer, and by what this process has met itself.
+/// Detects that a peer's data directory was rolled back to an older copy. It compares the peer's
+/// epoch with the durable record and with the epochs that this process has observed.
 #[derive(Debug, Default)]
 pub struct PeerEpochs {
-    /// What is durable here.
+    /// The epochs that are recorded in the file.
     seen: BTreeMap<Member, DirEpoch>,
-    /// What this process has met.
+    /// The epochs that this process has observed, whose terms may be newer than those in `seen`.
     met: BTreeMap<Member, Met>,
-    /// `None` where there was no room for it; then what was seen is remembered only in memory.
+    /// `None` if the file could not be opened or created. Epochs are then kept only in memory.
     file: Option<EpochsFile>,
     file_problem: Option<String>,
 }
 
-/// A peer that this process has met.
+/// What this process has observed of a peer.
 #[derive(Clone, Copy, Debug)]
 struct Met {
-    /// Its latest start, and the latest term in which it spoke.
+    /// The peer's latest start, and the highest term in its messages.
     epoch: DirEpoch,
-    /// The start that was found to be one of an older copy.
+    /// The start that was detected as a rollback, if any.
     rolled_back: Option<BootId>,
 }
 
@@ -72,54 +77,53 @@ struct EpochsFile {
     sequence: u64,
 }
 
-/// How an epoch compares with the latest that was seen.
+/// The result of comparing a peer's epoch with its latest known epoch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum EpochCheck {
-    /// It is the latest that was ever seen, and that is durable.
+    /// The epoch is the latest known. After [`PeerEpochs::record`], its start is recorded durably.
     Current,
-    /// The same, and this process had met an earlier start: entries that the peer had acknowledged
-    /// in that one may be lost.
+    /// Like `Current`, but this process has observed an earlier start of the peer. Entries that the
+    /// peer acknowledged before its restart may be lost.
     Restarted,
-    /// A later one was seen, or another that counted the same: the directory was replaced by an
-    /// older one.
+    /// The epoch is older than the latest known, or has the same boot number and another nonce. The
+    /// directory was replaced with an older copy.
     RolledBack {
-        /// The latest that was seen.
+        /// The latest known epoch.
         seen: DirEpoch,
     },
-    /// So many starts do not lie between this one and the latest that was seen: the numbers are
-    /// made up. It is not recorded.
+    /// The boot number or the term is too high to be real. The epoch is not recorded.
     Implausible {
-        /// The latest that was seen.
+        /// The latest known epoch.
         seen: DirEpoch,
     },
 }
 
-/// No server is started so often without being seen: for days on end every tenth of a second.
+/// The largest plausible increase of a boot number: ten restarts per second for almost five days.
 const UNSEEN_STARTS_MAX: u64 = 1 << 22;
 
-/// How far a server's data directory has come: its latest start, and the latest durable term.
+/// The epoch of a data directory: its latest start and its latest durable term.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct DirEpoch {
-    /// Its start.
+    /// The latest start.
     pub boot_id: BootId,
-    /// The latest term that was durable in it when that was noted. Zero before its server is a
+    /// The latest durable term at the time of the observation. It is zero until the server is a
     /// member of a cluster.
     pub term: Term,
 }
 
 impl DirEpoch {
-    /// Whether this directory was rolled back to before `before`.
+    /// Whether this epoch shows that the directory was rolled back since the epoch `before`.
     #[must_use]
     pub fn is_rolled_back_from(self, before: DirEpoch) -> bool {
-        // What one start said earlier may be heard later.
+        // Messages of one start can arrive out of order, so only other starts must keep the term.
         let lacks_term = self.boot_id != before.boot_id && self.term < before.term;
         self.boot_id.is_rolled_back_from(before.boot_id) || lacks_term
     }
 }
 
 impl PeerEpochs {
-    /// Reads what was noted, or makes the file. Nothing that can go wrong keeps a server from
-    /// starting; [`file_problem`](Self::file_problem) tells.
+    /// Reads the file, or creates it. An error does not prevent the server from starting, and is
+    /// reported by [`file_problem`](Self::file_problem).
     pub(super) fn open(disk: &dyn Disk) -> Self {
         let path = disk.path(NAME);
         match find(disk) {
@@ -163,7 +167,7 @@ impl PeerEpochs {
         Self { file_problem: Some(file_problem), ..Self::default() }
     }
 
-    /// What was wrong with the file, in words.
+    /// A description of the damage or the error that was found when the file was opened.
     #[must_use]
     pub fn file_problem(&self) -> Option<&str> {
         self.file_problem.as_deref()
@@ -176,26 +180,28 @@ impl PeerEpochs {
         !self.seen.is_empty()
     }
 
-    /// The same for a directory that must not be changed.
+    /// Like [`has_peers`](Self::has_peers), for a directory that must not be modified.
     pub(super) fn has_peers_in(disk: &dyn Disk) -> bool {
         let Ok(file) = disk.open(NAME) else { return false };
         let mut slots = read_slots(file.as_ref()).into_iter().flatten();
         slots.any(|(_, seen)| !seen.is_empty())
     }
 
-    /// How far the directory of a peer had come when that was last made durable here.
+    /// The epoch that was last recorded durably for a peer.
     #[must_use]
     pub fn recorded(&self, member: Member) -> Option<DirEpoch> {
         self.seen.get(&member).copied()
     }
 
-    /// Whether a peer's directory was seen further than it is now.
+    /// Checks whether `now` shows that a peer was rolled back. Does not record the epoch.
     ///
-    /// A copy that was made while its server ran may have counted no start less. But no term leaves
-    /// a server before it is durable, so a term in which it spoke must be in its directory.
+    /// A copy of a running server's directory has the current boot number, so the term is compared
+    /// too. A server makes a term durable before it sends any message in that term, so its
+    /// directory must have every term that this process has seen from it.
     pub fn check(&mut self, member: Member, now: DirEpoch) -> EpochCheck {
         if let Some(Met { epoch: seen, rolled_back }) = self.met.get_mut(&member) {
-            // The term of a start that was found out may have grown since, and changes nothing.
+            // A rolled-back start stays rejected even if its term has caught up since, because it
+            // has still forgotten its vote.
             if now.is_rolled_back_from(*seen) || *rolled_back == Some(now.boot_id) {
                 *rolled_back = Some(now.boot_id);
                 return EpochCheck::RolledBack { seen: *seen };
@@ -207,12 +213,11 @@ impl PeerEpochs {
         }
     }
 
-    /// Records how far the directory of a peer has come that this process has met, durably if it is
-    /// a later start than any before. Of peers that `is_known` does not know, only some are
-    /// remembered.
+    /// Checks a peer's epoch and records it, durably if the start is new. Only a limited number of
+    /// the peers for which `is_known` returns false are remembered.
     ///
     /// # Errors
-    /// The disk failed; nothing that the peer says in this start may be acted upon.
+    /// The disk failed. No message from this start of the peer may be processed.
     pub fn record(
         &mut self,
         member: Member,
@@ -230,7 +235,7 @@ impl PeerEpochs {
         let before = self.met.get(&member).copied();
         if before.is_none() && self.met.len() >= MET_MAX {
             self.met.retain(|met, _| is_known(*met));
-            // Before there is a log, any number of incarnations of a server may be known.
+            // Before this server has a log, any number of incarnations of a peer count as known.
             if self.met.len() >= MET_MAX {
                 self.met.clear();
             }
@@ -247,27 +252,27 @@ impl PeerEpochs {
         })
     }
 
-    /// Remembers that a peer has spoken in a term. Returns how far its directory must have come by
-    /// then, if this process has met it.
+    /// Records in memory that a peer has sent a message in `term`. Returns the peer's updated
+    /// epoch, or `None` if this process has not observed the peer.
     pub fn record_term(&mut self, member: Member, term: Term) -> Option<DirEpoch> {
         let met = self.met.get_mut(&member)?;
         met.epoch.term = met.epoch.term.max(term);
         Some(met.epoch)
     }
 
-    /// Whether this process has met no later start of a peer. What an earlier one said may still
-    /// come out of a socket afterwards.
+    /// Whether this process has observed no later start of a peer than `boot_id`. Messages of an
+    /// earlier start can still arrive after those of a later one.
     #[must_use]
     pub fn is_latest(&self, member: Member, boot_id: BootId) -> bool {
         let met = self.met.get(&member);
         met.is_none_or(|met| !boot_id.is_rolled_back_from(met.epoch.boot_id))
     }
 
-    /// Compares the start of another server with what was seen, and notes it durably if it is
-    /// later. Of servers that `is_known` does not know, only some are remembered.
+    /// Compares a peer's epoch with the durable record, and updates the record if the start is new
+    /// or the peer has become a member. If the file is full, a known peer replaces an unknown one.
     ///
     /// # Errors
-    /// The disk failed; nothing that this start says may be acted upon.
+    /// The disk failed. No message from this start of the peer may be processed.
     fn persist(
         &mut self,
         member: Member,
@@ -281,12 +286,12 @@ impl PeerEpochs {
             Some(seen) if now.boot_id.boot.0 - seen.boot_id.boot.0 > UNSEEN_STARTS_MAX => {
                 return Ok(EpochCheck::Implausible { seen: *seen });
             }
-            // No election reaches such a term, and once noted it would turn every honest start
-            // away.
+            // No election reaches such a term. If it were recorded, every later start of the peer
+            // would look rolled back.
             seen if now.term.0 > COUNTER_MAX => {
                 return Ok(EpochCheck::Implausible { seen: seen.copied().unwrap_or(now) });
             }
-            // Later terms of the same start are not worth a write each.
+            // Within one start, only the first nonzero term is written, to avoid a sync per term.
             Some(seen)
                 if seen.boot_id == now.boot_id && (seen.term == now.term || seen.term.0 > 0) =>
             {
@@ -300,7 +305,7 @@ impl PeerEpochs {
             false => None,
         };
         if is_full && replaced.is_none() {
-            // There is no place for it, and no majority counts it.
+            // The file is full. An unknown peer counts toward no quorum, so it needs no record.
             return Ok(EpochCheck::Current);
         }
         let mut seen = self.seen.clone();
@@ -314,7 +319,7 @@ impl PeerEpochs {
     }
 }
 
-/// What a slot holds, if it is whole.
+/// The sequence number and the epochs in a slot; `None` if the slot is corrupt.
 type Slot = Option<(u64, BTreeMap<Member, DirEpoch>)>;
 
 struct EpochsOnDisk {
@@ -322,13 +327,13 @@ struct EpochsOnDisk {
     slots: [Slot; 2],
 }
 
-/// The file and what its slots hold; `None` if there is no file.
+/// Opens the file and reads its slots. Returns `None` if the file does not exist.
 fn find(disk: &dyn Disk) -> io::Result<Option<EpochsOnDisk>> {
     if !disk.list()?.iter().any(|name| name == NAME) {
         return Ok(None);
     }
     let file = disk.open(NAME)?;
-    // What the cache holds may never have reached the disk.
+    // The page cache may have data that never reached the disk, so sync and bypass it.
     file.sync_all()?;
     file.drop_cache()?;
     if file.len()? < 2 * SLOT_BYTES as u64 {
@@ -346,7 +351,7 @@ fn read_slots(file: &dyn File) -> [Option<(u64, BTreeMap<Member, DirEpoch>)>; 2]
     })
 }
 
-/// Makes the file, durable with its name, so that no later write of it needs space.
+/// Durably creates the file at its full size, so that later writes need no free space.
 fn create(disk: &dyn Disk) -> io::Result<Box<dyn File>> {
     replace_file(disk, NAME, |file| {
         let mut slots = SLOTS.into_iter().zip(1..);
@@ -357,7 +362,7 @@ fn create(disk: &dyn Disk) -> io::Result<Box<dyn File>> {
 }
 
 impl EpochsFile {
-    /// Writes over the older slot.
+    /// Overwrites the older slot and syncs it.
     fn write(&mut self, seen: &BTreeMap<Member, DirEpoch>) -> io::Result<()> {
         let sequence = self.sequence + 1;
         let [odd, even] = SLOTS;

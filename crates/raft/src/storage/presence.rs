@@ -1,9 +1,9 @@
 //! Notices that the log, or another file that a start needs, was removed while the server runs.
 //!
-//! Writes to an open file still succeed after its removal, but no restart finds them. So the path
-//! of the segment is looked up after each sync, before the write counts as durable. A lookup by
-//! path also notices a replaced file, and the removal of a data directory that only links to the
-//! log. The other files are looked up periodically.
+//! Writes to an open file still succeed after its removal, but the data is gone after a restart.
+//! The path of the segment is therefore looked up after each sync, before the write counts as
+//! durable. A lookup by path also detects a replaced file, and the removal of a data directory that
+//! only links to the log. The other files are looked up periodically.
 
 use std::io;
 use std::sync::Arc;
@@ -17,7 +17,7 @@ use super::log_store::{LogError, LogStore};
 use super::snapshot_store::{Origin, SnapshotStore, Stored};
 use crate::node::SnapshotId;
 
-/// What the last lookup has found.
+/// The results of the last lookup.
 #[derive(Debug)]
 pub(super) struct Presence {
     disk: Arc<dyn Disk>,
@@ -46,7 +46,7 @@ impl NeededFile {
     }
 }
 
-/// Other errors than a missing file prove nothing.
+/// Whether an error proves that the file is missing. Other errors are ignored.
 fn is_missing(error: &io::Error) -> bool {
     matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::NotADirectory)
 }
@@ -88,7 +88,7 @@ impl LogStore {
         self.presence.removed.is_some()
     }
 
-    /// The path that was missing then.
+    /// The path that the check found missing.
     pub(crate) fn removed_path(&self) -> Option<&str> {
         self.presence.removed.as_deref()
     }

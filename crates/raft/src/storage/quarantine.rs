@@ -1,5 +1,5 @@
 //! The note that keeps a server [quarantined](crate::node::Node::set_quarantined) across restarts.
-//! The application chooses its text. A note that cannot be read still counts.
+//! The application chooses its text. An unreadable note also quarantines the server.
 
 use std::io;
 

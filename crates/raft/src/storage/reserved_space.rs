@@ -1,9 +1,9 @@
-//! Space that is held for the next snapshot that this server writes. Only a snapshot allows old
-//! segments of the log to be removed. Without this space, a disk that other programs have filled to
-//! the last byte would stay full whatever keys are deleted.
+//! Disk space that is reserved for this server's next snapshot. Old log segments can be removed
+//! only after a snapshot. Without the reservation, a disk that other programs have filled would
+//! stay full even if keys were deleted.
 //!
-//! It is a file of that size, allocated and not written, and the snapshot is written into it. So it
-//! costs no more space than what every new snapshot needs beside the one before it, only earlier.
+//! The reservation is a preallocated file into which the snapshot is written. Every new snapshot
+//! needs this space in addition to the previous one, so it is only allocated earlier.
 
 use std::io;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -13,22 +13,22 @@ use wal::{Disk, File};
 
 use super::snapshot_store::{SnapshotOptions, SnapshotStore};
 
-/// The file that holds the space. Versions that know of no such thing remove it when they start, as
-/// they do with every snapshot that was not finished.
+/// The preallocated file. Earlier versions treat it as an unfinished snapshot and remove it at
+/// startup.
 pub(super) const NEXT: &str = "next.writing";
 
-/// What stands around the state in a snapshot's file, at most: headers, and twice the
+/// The maximum size of the metadata in a snapshot file: the headers and two copies of the
 /// configuration.
-const HEADS_BYTES_MAX: u64 = 16 << 10;
+const METADATA_BYTES_MAX: u64 = 16 << 10;
 
-/// The largest size of the file of a state of `state_bytes`.
+/// The maximum size of the snapshot file for a state of `state_bytes`.
 pub(super) fn file_bytes_max(options: &SnapshotOptions, state_bytes: u64) -> u64 {
     let block = u64::from(options.block_bytes).max(8);
     let checksums = (state_bytes / (block - 4) + 1).saturating_mul(4);
-    state_bytes.saturating_add(checksums).saturating_add(HEADS_BYTES_MAX)
+    state_bytes.saturating_add(checksums).saturating_add(METADATA_BYTES_MAX)
 }
 
-/// The space that is held for the next own snapshot.
+/// The space that is reserved for the next local snapshot.
 #[derive(Debug, Default)]
 pub(super) struct ReservedSpace {
     bytes: AtomicU64,
@@ -49,7 +49,7 @@ impl ReservedSpace {
         self.bytes.store(bytes, Ordering::Relaxed);
     }
 
-    /// Gives up to `bytes` of the space back to the disk.
+    /// Releases up to `bytes` of the reserved space.
     pub(super) fn shrink(
         &self,
         _turn: &MutexGuard<'_, ()>,
@@ -66,7 +66,7 @@ impl ReservedSpace {
 }
 
 impl SnapshotStore {
-    /// The space that is held for the next own snapshot, in bytes.
+    /// The space that is reserved for the next local snapshot, in bytes.
     pub(crate) fn reserved_bytes(&self) -> u64 {
         self.reserved.bytes()
     }
@@ -77,17 +77,17 @@ impl SnapshotStore {
         free.saturating_add(before.min(self.reserved_bytes()))
     }
 
-    /// What the file of a state of so many bytes takes, at most.
+    /// The maximum size of the snapshot file for a state of `state_bytes`.
     pub(crate) fn file_bytes_max(&self, state_bytes: u64) -> u64 {
         file_bytes_max(&self.options, state_bytes)
     }
 
-    /// Holds so much space for the next own snapshot, and gives back what is beyond it. That
-    /// snapshot can then be written however full the disk becomes.
+    /// Grows or shrinks the reservation to `bytes`. A snapshot of that size can then be written
+    /// even if the disk becomes full.
     ///
     /// # Errors
-    /// There is not so much space; what was held before is held still. Or the file system cannot
-    /// hold any.
+    /// There is not enough space, or the file system cannot preallocate. The previous reservation
+    /// remains.
     pub(crate) fn reserve_space(&self, bytes: u64) -> io::Result<()> {
         let _turn = self.reserved.lock();
         let (file, before) = self.open_reserved()?;
@@ -97,7 +97,7 @@ impl SnapshotStore {
         reserved
     }
 
-    /// The file of the next snapshot, made if it is missing, and its length.
+    /// Opens or creates the file of the next snapshot, and also returns its length.
     pub(super) fn open_reserved(&self) -> io::Result<(Box<dyn File>, u64)> {
         match self.disk.open(NEXT) {
             Ok(file) => {
@@ -111,7 +111,7 @@ impl SnapshotStore {
         }
     }
 
-    /// Leaves so much of the file of the next snapshot, and no file where that is nothing.
+    /// Truncates the file of the next snapshot to at most `bytes`, and removes it if it is empty.
     pub(super) fn trim_reserved(&self, file: &dyn File, bytes: u64) -> io::Result<()> {
         let len = file.len()?;
         self.reserved.set_bytes(bytes.min(len));
@@ -122,9 +122,8 @@ impl SnapshotStore {
         }
     }
 
-    /// Makes sure that so much of a snapshot can be received. It will replace the state that the
-    /// next own snapshot would be written of, so the space that is held for that one is given up if
-    /// need be.
+    /// Checks that there is space to receive `bytes` of a snapshot, and releases the reservation if
+    /// necessary. The received snapshot replaces the state for which the space was reserved.
     pub(super) fn release_for(&self, bytes: u64) -> io::Result<()> {
         if self.disk.room()? < bytes && self.reserved_bytes() > 0 {
             let _turn = self.reserved.lock();

@@ -1,12 +1,12 @@
-//! Free space in the log, and the segment that comes next: checked before anything is written, so
-//! that no append that was taken fails for want of it.
+//! Accounts for the log's free space and preallocates its next segment. Space is checked before an
+//! append is accepted, so that an accepted append cannot fail for lack of it.
 
 use std::sync::mpsc;
 
 use super::log_store::{BATCH_MARGIN_BYTES, LogError, LogStore, Preallocation};
 use crate::node::{DeleteReserve, Entry};
 
-/// Counts down to the next attempt at something that failed, longer after every failure.
+/// Exponential backoff, counted in calls of `is_due` rather than in time.
 #[derive(Debug, Default)]
 pub(super) struct Backoff {
     left: u32,
@@ -14,7 +14,7 @@ pub(super) struct Backoff {
 }
 
 impl Backoff {
-    /// No longer than some seconds of an idle server.
+    /// The longest pause, which lasts a few seconds on an idle server.
     const PAUSE_MAX: u32 = 256;
 
     fn is_due(&mut self) -> bool {
@@ -29,15 +29,13 @@ impl Backoff {
 }
 
 impl LogStore {
-    /// Bytes of entries, as [`Entry::bytes`] counts them, that may be submitted before the next
-    /// [`complete`](Self::complete) and be sure to find their place. A reserve stays out of it: a
-    /// full disk must not keep a server from being elected, since then it could not even be read
-    /// from.
+    /// The size of the entries, as [`Entry::bytes`] counts it, that are guaranteed to fit if they
+    /// are submitted before the next [`complete`](Self::complete). It excludes a reserve for
+    /// elections, because a server with a full disk must be able to become leader and serve reads.
     ///
-    /// Only what is made already counts, so that nothing which is submitted within it can fail for
-    /// want of a segment: of space, of open files. Where little is left, the next segment is
-    /// waited for; if it cannot be made, the free space shrinks, and it is tried again now and
-    /// then.
+    /// Only existing segments count, so an append within this limit cannot fail for lack of disk
+    /// space or file descriptors. If little space is left, this call waits for the next segment. If
+    /// that cannot be created, the result shrinks, and later calls retry with backoff.
     pub fn free_bytes(&mut self) -> u64 {
         let reserve = self.reserve();
         let record_bytes =
@@ -50,12 +48,13 @@ impl LogStore {
         self.wal.prepared_bytes().saturating_sub(reserve + self.queued_bytes)
     }
 
-    /// What is reserved of that space for commands that make the state smaller; `None` unless the
-    /// log is in its last segment, since the disk had no space for another. Other commands may fill
-    /// a quarter of that segment while this server leads: by then a snapshot may have freed the
-    /// older segments. While it follows they may fill three quarters, so that it keeps up with a
-    /// leader whose last segment began later. This also tries again, now and then, to make the next
-    /// segment.
+    /// The part of the free space that is reserved for commands that shrink the state. It is `None`
+    /// unless the log is in its last segment because the disk has no space for another.
+    ///
+    /// On a leader, other commands may fill a quarter of that segment; by then a snapshot may have
+    /// freed older segments. On a follower they may fill three quarters, so that it keeps up with a
+    /// leader whose last segment began later. This call also retries creating the next segment,
+    /// with backoff.
     pub(crate) fn kept(&mut self) -> Option<DeleteReserve> {
         if !self.wal.is_last_segment() {
             self.space_backoff = Backoff::default();
@@ -77,8 +76,8 @@ impl LogStore {
         Some(DeleteReserve { as_leader: keep(3 * quarter), as_follower: keep(quarter) })
     }
 
-    /// Takes the results of finished jobs, and returns the space that a thread is still allocating
-    /// for the next segment. That space may look free.
+    /// Collects the results of finished jobs, and returns the space that a thread is still
+    /// allocating for the next segment. The file system may still report that space as free.
     pub(crate) fn allocating_bytes(&mut self) -> u64 {
         if let Err(error) = self.take_finished_jobs() {
             self.fail_with(error);
@@ -93,13 +92,13 @@ impl LogStore {
         self.reserve() / 4
     }
 
-    /// What a segment takes on the disk.
+    /// The size of a segment on the disk.
     pub(crate) fn segment_bytes(&self) -> u64 {
         self.options.segment_bytes
     }
 
-    /// The largest command, in bytes, that finds its place in an empty log: one record, and no
-    /// more than a batch has beside the reserve.
+    /// The size of the largest command that fits into an empty log, in bytes. It must fit into one
+    /// record, and into one batch together with the reserve.
     #[must_use]
     pub fn command_bytes_max(&self) -> u64 {
         let batch = self.options.batch_bytes_max;
@@ -107,7 +106,7 @@ impl LogStore {
         self.options.record_bytes_max.min(beside)
     }
 
-    /// What [`free_bytes`](Self::free_bytes) leaves out.
+    /// The space that [`free_bytes`](Self::free_bytes) excludes.
     fn reserve(&self) -> u64 {
         self.election_reserve() + BATCH_MARGIN_BYTES
     }
@@ -116,21 +115,21 @@ impl LogStore {
         ELECTION_RESERVE_BYTES.min(self.options.segment_bytes / 8)
     }
 
-    /// The part of what is in reserve for elections that may be taken by commands of earlier terms,
-    /// behind which the first entry of a leader comes.
+    /// The part of the election reserve that commands of earlier terms may use. A follower must
+    /// store them before it can store the first entry of a new leader.
     pub(crate) fn reserve_for_earlier_terms(&self) -> u64 {
         self.election_reserve() / 2
     }
 
-    /// Waits for the next segment, or makes it here. What can be tried again is no error.
+    /// Waits for the next segment, or creates it on this thread. Retryable failures are not errors.
     fn await_next_segment(&mut self, wanted: u64) -> Result<(), LogError> {
-        // The thread that removes segments takes long, and is not waited for: what it has freed
-        // counts.
+        // Removing segments is slow, so that thread is not awaited. The space that it has already
+        // freed still counts.
         if let Some(at) = self.job_threads.iter().position(|job_thread| job_thread.makes_segment) {
             let job_thread = self.job_threads.remove(at);
             self.await_job(&job_thread)?;
         }
-        // A disk that is full is cheap to ask, so that it is noticed at once when it is cleared.
+        // Querying the free space is cheap, so it has no backoff and new space is noticed at once.
         let is_possible = self.wal.prepared_bytes() < wanted && self.wal.free_bytes() >= wanted;
         if !is_possible || !self.segment_backoff.is_due() {
             return Ok(());
@@ -143,10 +142,10 @@ impl LogStore {
         Ok(())
     }
 
-    /// Takes over what a job did. One that failed (no more open files, say) left the log unharmed.
-    /// A segment is tried again, and until one is made the free space shrinks; what could not be
-    /// removed goes when the log is opened again.
-    pub(super) fn take_over(&mut self, done: wal::JobDone) -> Result<(), LogError> {
+    /// Applies the result of a job. A failed job, for example one without file descriptors, leaves
+    /// the log intact. Segment creation is retried, and the free space shrinks until it succeeds.
+    /// Segments that could not be removed are removed when the log is next opened.
+    pub(super) fn finish_job(&mut self, done: wal::JobDone) -> Result<(), LogError> {
         match self.wal.finish_job(done) {
             Err(wal::WalError::Job(_)) => Ok(()),
             result => Ok(result?),
@@ -154,8 +153,8 @@ impl LogStore {
     }
 
     pub(super) fn await_job(&mut self, job_thread: &JobThread) -> Result<(), LogError> {
-        // One that ended without a result has left the log as it was.
-        job_thread.done.recv().map_or(Ok(()), |done| self.take_over(done))
+        // A thread that exited without a result has left the log unchanged.
+        job_thread.done.recv().map_or(Ok(()), |done| self.finish_job(done))
     }
 
     fn take_finished_jobs(&mut self) -> Result<(), LogError> {
@@ -165,20 +164,20 @@ impl LogStore {
                 Err(mpsc::TryRecvError::Empty) => at += 1,
                 ended => {
                     self.job_threads.remove(at);
-                    ended.map_or(Ok(()), |done| self.take_over(done))?;
+                    ended.map_or(Ok(()), |done| self.finish_job(done))?;
                 }
             }
         }
         Ok(())
     }
 
-    /// Has the next segment made ready, where one is wanted, and those removed that are not; takes
-    /// over what was done.
+    /// Collects finished jobs, and starts those that create the next segment or remove obsolete
+    /// ones.
     pub(super) fn preallocate_next(&mut self) -> Result<(), LogError> {
         self.take_finished_jobs()?;
         while let Some(job) = self.wal.take_job() {
             if job.makes_segment() && !self.may_grow {
-                self.take_over(job.run_without_allocating())?;
+                self.finish_job(job.run_without_allocating())?;
                 continue;
             }
             let job_thread = match self.preallocation {
@@ -187,14 +186,14 @@ impl LogStore {
             };
             match job_thread {
                 Ok(job_thread) => self.job_threads.push(job_thread),
-                Err(job) => self.take_over(job.run())?,
+                Err(job) => self.finish_job(job.run())?,
             }
         }
         Ok(())
     }
 }
 
-/// A thread that runs one job of the log.
+/// A thread that runs one WAL job.
 #[derive(Debug)]
 pub(super) struct JobThread {
     done: mpsc::Receiver<wal::JobDone>,
@@ -202,14 +201,14 @@ pub(super) struct JobThread {
 }
 
 impl JobThread {
-    /// Gives the job back where the system has no thread for it.
+    /// Starts the thread. Returns the job as the error if no thread can be spawned.
     fn start(job: wal::Job) -> Result<Self, wal::Job> {
         let makes_segment = job.makes_segment();
         let (jobs, inbox) = mpsc::sync_channel::<wal::Job>(1);
         let (sender, done) = mpsc::sync_channel(1);
         let thread = std::thread::Builder::new().name("log-segment".into()).spawn(move || {
             if let Ok(job) = inbox.recv() {
-                // A log that is gone by then needs no successor.
+                // If the log was dropped meanwhile, the result is not needed.
                 let _ = sender.send(job.run());
             }
         });
@@ -228,7 +227,7 @@ impl Drop for JobThread {
     }
 }
 
-/// Kept free for the empty entries of new leaders and what stands before them.
+/// The space that is reserved for the empty entries of new leaders and the entries before them.
 const ELECTION_RESERVE_BYTES: u64 = 1 << 20;
 
 #[cfg(test)]

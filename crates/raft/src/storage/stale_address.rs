@@ -1,6 +1,6 @@
-//! The address in a server's settings, after the cluster has given that server another one. The
-//! note tells such outdated settings from those of a server that was moved. Earlier versions ignore
-//! the file.
+//! Records a server's configured address after the cluster has given that server another one. This
+//! distinguishes an outdated configuration from that of a server that was moved. Earlier versions
+//! ignore the file.
 
 use super::atomic_file::{read_note, set_note};
 use super::data_dir::{DataDir, DataDirError};
@@ -8,13 +8,13 @@ use super::data_dir::{DataDir, DataDirError};
 const NAME: &str = "stale-address";
 
 impl DataDir {
-    /// The address that was [noted](Self::note_stale_address), if it can be read.
+    /// The [recorded](Self::note_stale_address) outdated address, if it is readable.
     #[must_use]
     pub fn stale_address(&self) -> Option<String> {
         Some(read_note(self.notes().as_ref(), NAME).ok()??.ok()?.trim().to_owned())
     }
 
-    /// Notes durably that this address is outdated, or removes the note.
+    /// Durably records that this address is outdated, or removes the record if it is `None`.
     ///
     /// # Errors
     /// The disk failed.

@@ -1,10 +1,13 @@
-//! A start: snapshot and log are read and put together, so that the server goes on exactly where
-//! its disk says that it stopped.
+//! Startup: rebuilds the state machine and the node's durable state from the snapshots and the log.
 //!
-//! The newest snapshot that is whole gives the state, and the log behind it is verified entry by
-//! entry. A received snapshot may be ahead of the log, or contradict it: the server stopped between
-//! taking the file in and telling its log. That install is finished here. A log that begins behind
-//! every snapshot that can be read has lost the state it stands on, and nothing else.
+//! 1. Load the newest intact snapshot, skipping damaged ones.
+//! 2. Open the log, verify the entries after the snapshot, and check the log against the floor.
+//! 3. If the log does not contain the last entry of a received snapshot, reset the log to that
+//!    snapshot. The server crashed after it stored the snapshot and before it reset the log. The
+//!    snapshot contains only committed entries, so finishing the installation is safe.
+//!
+//! If the log starts after every readable snapshot, the state machine is missing. The term, the
+//! vote and the log are still intact, so the server starts without a state machine.
 //!
 //! While a large snapshot loads, another thread opens the log on the assumption that the snapshot
 //! is intact. If it is not, the log is opened again.
@@ -26,34 +29,34 @@ use crate::node::{
 };
 use crate::storage::state_machine::StateMachine;
 
-/// What a founded server starts from.
+/// The state with which a cluster member starts.
 pub struct StartupState<M> {
-    /// Whose it is.
+    /// This server's ID and incarnation.
     pub member: Member,
-    /// The start that this is.
+    /// The boot number of this start.
     pub boot: Boot,
-    /// Its log.
+    /// The open log.
     pub log: LogStore,
-    /// Its snapshots.
+    /// The snapshot store.
     pub snapshots: SnapshotStore,
-    /// What the node starts from.
+    /// The state from which the node is restored.
     pub state: DurableState,
-    /// The state machine; `None` if no snapshot that the log continues can be read.
+    /// The state machine; `None` if the log does not continue any readable snapshot.
     pub machine: Option<M>,
-    /// What was found.
+    /// What opening the log has found.
     pub log_findings: LogFindings,
-    /// What was found of snapshots.
+    /// What loading the snapshots has found.
     pub snapshot_findings: SnapshotFindings,
 }
 
-/// What a start found of snapshots, for the people who watch.
+/// What a start has found in the snapshots, for reporting to the operator.
 #[derive(Clone, Debug, Default)]
 pub struct SnapshotFindings {
-    /// The one that the state comes from.
+    /// The snapshot from which the state machine was loaded.
     pub used: Option<SnapshotId>,
-    /// Those that are damaged, in words.
+    /// A description of each damaged snapshot.
     pub damaged: Vec<String>,
-    /// A received snapshot was ahead of the log or contradicted it: its install was finished.
+    /// Whether the start has finished an interrupted snapshot installation by resetting the log.
     pub finished_install: bool,
 }
 
@@ -67,13 +70,13 @@ struct ChosenSnapshot<M> {
 struct OpenedLog {
     log: LogStore,
     findings: LogFindings,
-    /// What the log holds after the chosen snapshot, if that has been read already.
+    /// The state of the log after the chosen snapshot, if it has been read already.
     state: Option<DurableState>,
 }
 
 impl DataDir {
-    /// Reads what a founded server has on its disk, and finishes what a crash interrupted. `empty`
-    /// makes the state machine that the log's first entry is applied to.
+    /// Loads the snapshot and the log of a cluster member, and finishes an interrupted snapshot
+    /// installation. `empty` creates the state machine to which the log's first entry is applied.
     ///
     /// # Errors
     /// There is no log, it is damaged, a newer program wrote something, or the disk failed.
@@ -103,8 +106,8 @@ impl DataDir {
             let (chosen, opened) =
                 self.choose_and_open::<M>(options, &snapshots, &listed, &mut snapshot_findings)?;
             match &chosen {
-                // Its install takes a fresh segment. Without room for one this server goes on as
-                // what it was, and is offered a snapshot again.
+                // Installing the snapshot needs a new segment. Without space for one, the server
+                // keeps its previous state, and the leader offers a snapshot again.
                 Some(ChosenSnapshot { stored, .. })
                     if stored.origin == Origin::Received
                         && !opened.log.holds(stored.position)
@@ -140,7 +143,7 @@ impl DataDir {
                 Some(chosen.machine)
             }
             None if start.index == Index(0) => {
-                // If the log's first entry is damaged, this says whom to ask for it.
+                // If the log's first entry is damaged, these members can supply it.
                 state.configuration = self.founders();
                 Some(empty().attach(snapshots.attachments()))
             }
@@ -187,7 +190,7 @@ impl DataDir {
         let stored = chosen.as_ref().map(|chosen| chosen.stored);
         let torn_tail = match early {
             Some(opened) if stored == expected => return Ok((chosen, opened?)),
-            // The torn tail is gone, so the second attempt cannot report it.
+            // The first attempt has removed the torn tail, so the second cannot report it.
             Some(Ok(OpenedLog { log, findings, .. })) => {
                 drop(log);
                 findings.torn_tail
@@ -200,8 +203,8 @@ impl DataDir {
         Ok((chosen, OpenedLog { log, findings, state: None }))
     }
 
-    /// The newest snapshot, if the log should be opened before that is known to be intact. Opening
-    /// must then discard nothing that the fallback to an older snapshot would need.
+    /// The newest snapshot, if the log should be opened while that snapshot is still loading. The
+    /// snapshot may prove damaged, so opening must discard nothing that an older one would need.
     fn early_basis<M: StateMachine>(
         &self,
         options: &LogOptions,
@@ -211,7 +214,7 @@ impl DataDir {
         let newest = *listed.last().filter(|_| options.preallocation == Preallocation::Thread)?;
         let SnapshotHeader { state_bytes, state_version, .. } = snapshots.header(newest).ok()?;
         let is_useful = state_bytes >= PARALLEL_BYTES_MIN && state_version <= M::STATE_VERSION_MAX;
-        // An older own snapshot can prove that a damaged last batch was durable, and is not torn.
+        // An older local snapshot can prove that a damaged last batch was durable rather than torn.
         let ignores_proof =
             newest.origin == Origin::Received && listed.iter().any(|it| it.origin == Origin::Own);
         // Unreadable segments are discarded if the snapshot covers them.
@@ -233,9 +236,10 @@ impl DataDir {
         Ok(OpenedLog { log, findings, state })
     }
 
-    /// Opens this server's own log. Segments that could not be read before are read in full. If
-    /// more than payloads of one is damaged, and a snapshot covers all that it held, it is
-    /// discarded: nothing else needs it.
+    /// Opens the log, and checks it against the log ID in the identity and against the floor.
+    ///
+    /// Segments that an earlier run could not read are verified in full. If one has damage beyond
+    /// payloads and the snapshot covers all its entries, it is discarded.
     fn open_log(
         &self,
         options: &LogOptions,
@@ -259,13 +263,15 @@ impl DataDir {
             opened => Ok(opened?),
         };
         let (mut log, mut log_findings) = match (open(floor.map(Floor::index)), floor) {
-            // If only the floor reveals the loss, the node knows enough to vote safely.
+            // Retry without the floor. If the log then opens, only its end is lost, and the node
+            // votes as if the log reached the floor until the leader has resent the entries.
             (Err(DataDirError::LostHistory { .. }), Some(Floor::Replicated(_))) => open(None)?,
             (opened, _) => opened?,
         };
         if let Some(Floor::Replicated(floor)) = floor.filter(|it| log.last().index < it.index()) {
-            // A vote in the floor's term may be lost too. That term had a leader, and no other
-            // candidate of that term has the floor's entry, so none gets a second vote.
+            // The vote in the floor's term may be lost too, but a second vote cannot elect a second
+            // leader. That term's leader created the floor's entry, so the other candidates of the
+            // term campaigned without it, and the node rejects them.
             log.restore_term(floor.term)?;
             log_findings.lost_through = Some(floor.index);
         }
@@ -275,8 +281,8 @@ impl DataDir {
         Ok((log, log_findings))
     }
 
-    /// Opens the log as if every segment were readable, and discards everything that the snapshot
-    /// covers. Fails with `error` if that does not help.
+    /// Opens the log without verifying the unreadable segments, and discards the entries that the
+    /// snapshot covers. Returns `error` if that does not remove the damage.
     fn open_discarding(
         &self,
         options: &LogOptions,
@@ -295,7 +301,7 @@ impl DataDir {
         let (mut log, mut log_findings) =
             match LogStore::open_with_floor(self.log_disk()?, options, basis, &nothing, floor) {
                 Ok(log_findings) => log_findings,
-                // It is damaged where no snapshot helps.
+                // The log is also damaged in a part that the snapshot does not cover.
                 Err(_) => return Err(error.into()),
             };
         if log.start().index > index || log.last().index < index {
@@ -307,8 +313,8 @@ impl DataDir {
         Ok((log, log_findings))
     }
 
-    /// This start has read the segments that were noted. The note stays for as long as anything is
-    /// damaged: the entries are repaired only after this start, and another must know of them too.
+    /// Removes the list of unreadable segments, unless entries are still damaged. They are repaired
+    /// only after startup, so a start after another crash must verify the same segments.
     fn clear_unreadable_unless_damaged(&self, log: &LogStore) -> Result<(), DataDirError> {
         if log.is_damaged() { Ok(()) } else { self.clear_unreadable_segments() }
     }
@@ -324,8 +330,8 @@ impl DataDir {
         snapshots.list().map_err(io)
     }
 
-    /// Only a received snapshot, or one of a server that never syncs its log, may be ahead of the
-    /// log: an own one was written out of it.
+    /// Checks that a snapshot may be ahead of the log. This is true only if it was received, or if
+    /// the log is never synced. A local snapshot is taken of entries that are durable in the log.
     fn check_ahead<M>(
         &self,
         chosen: &ChosenSnapshot<M>,
@@ -340,8 +346,8 @@ impl DataDir {
         Err(DataDirError::Log(LogError::InvalidContent(what)))
     }
 
-    /// The members, as far as a damaged snapshot or the founding still tells. What the log says
-    /// of them comes on top.
+    /// The configuration in the newest readable snapshot header, or else the initial one.
+    /// Configuration entries in the log override it.
     fn last_known_members(&self, snapshots: &SnapshotStore, listed: &[Stored]) -> Configuration {
         let readable = |stored: &Stored| snapshots.header(*stored).ok();
         let header = listed.iter().rev().find_map(readable);
@@ -364,7 +370,7 @@ impl Stored {
     }
 }
 
-/// The newest snapshot that is whole.
+/// Loads the newest snapshot that is intact or can be repaired from its parity.
 fn choose<M: StateMachine>(
     snapshots: &SnapshotStore,
     listed: &[Stored],
@@ -401,7 +407,7 @@ mod tests {
     use crate::bootstrap::InitialCluster;
     use crate::node::{Incarnation, NodeId, Position, SnapshotPoint, Term, Voter};
 
-    /// A state machine that knows how far it came.
+    /// A state machine that stores only its applied index.
     #[derive(Debug, Default)]
     struct LastApplied(Index);
 
@@ -452,7 +458,7 @@ mod tests {
         DataDir::open(disk.disk(), id, "demo", || Incarnation(1)).unwrap()
     }
 
-    /// A server whose log is empty, with a snapshot at entry 9.
+    /// Creates a server whose log has only the initial entry, with a snapshot at entry 9.
     fn with_snapshot(disk: &SimDisk, origin: Origin) -> Result<(), DataDirError> {
         let mut data_dir = open(disk);
         let (member, address) = (data_dir.identity().member, "127.0.0.1:1".to_owned());

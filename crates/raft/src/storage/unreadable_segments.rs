@@ -1,10 +1,10 @@
-//! Which segments of the log could not be read while the server ran, so that its next start looks
-//! at them.
+//! Records the log segments that a running server could not read, so that the next start verifies
+//! them.
 //!
-//! A start does not read full segments whose entries a snapshot covers. A sector of one of them
-//! that cannot be read stops the server as soon as an entry there is needed, and would stop it
-//! after every restart. So the segment is noted before the process stops, and the next start reads
-//! it in full: then what it lost is known, and is asked of others.
+//! A start skips the full segments that a snapshot covers. An unreadable sector in one of them
+//! stops the server as soon as it needs an entry there, and would do so after every restart. The
+//! segment is therefore recorded before the process exits. The next start reads it in full and
+//! finds the corrupt entries, which the server then requests from its peers.
 //!
 //! ```text
 //! suspect, little endian:
@@ -12,8 +12,8 @@
 //!  16  count times the number of a segment, u64            crc32 of all bytes before it
 //! ```
 //!
-//! A file that is anything else, an unreadable one too, says that something was wrong: every
-//! segment is suspect then. It is never a reason not to start.
+//! If the file is invalid or unreadable, the next start verifies every segment. The file never
+//! prevents a start.
 
 use std::io;
 
@@ -26,15 +26,15 @@ const MAGIC: &[u8; 8] = b"KVCTLSUS";
 const VERSION: u16 = 1;
 const HEADER_BYTES: usize = 16;
 
-/// Where more are suspect, all are.
+/// The maximum number of listed segments. With more, all segments are verified.
 const SEGMENTS_MAX: usize = 64;
 
-/// What the next start reads in full.
+/// The segments that the next start reads in full.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum UnreadableSegments {
-    /// These segments, ascending; usually none.
+    /// These segments, in ascending order; usually none.
     Segments(Vec<u64>),
-    /// All of them: it is not known which.
+    /// All segments, because the affected ones are unknown or too many.
     All,
 }
 
@@ -74,7 +74,7 @@ impl UnreadableSegments {
         bytes
     }
 
-    /// `None` for anything but what [`encode`](Self::encode) writes of some segments.
+    /// Decodes a list of segments. Returns `None` for invalid bytes and for the encoding of `All`.
     fn decode(bytes: &[u8]) -> Option<Vec<u64>> {
         let (body, checksum) = bytes.split_last_chunk::<4>()?;
         let (header, segments) = body.split_at_checked(HEADER_BYTES)?;
@@ -89,7 +89,7 @@ impl UnreadableSegments {
     }
 }
 
-/// What was noted in a server's directory.
+/// Reads the unreadable segments that are recorded in a data directory.
 ///
 /// # Errors
 /// The directory cannot be listed.
@@ -108,7 +108,7 @@ pub(super) fn unreadable_segments(disk: &dyn Disk) -> io::Result<UnreadableSegme
     Ok(segments.map_or(UnreadableSegments::All, UnreadableSegments::Segments))
 }
 
-/// Notes a segment beside those that are noted already, durably.
+/// Durably adds a segment to the record.
 ///
 /// # Errors
 /// The disk failed.
@@ -121,7 +121,7 @@ pub(super) fn record_unreadable_segment(disk: &dyn Disk, segment: u64) -> io::Re
     replace_file(disk, NAME, |file| wal::disk::write_all_at(file, &noted.encode(), 0)).map(drop)
 }
 
-/// Forgets what was noted, durably.
+/// Durably removes the record.
 ///
 /// # Errors
 /// The disk failed.

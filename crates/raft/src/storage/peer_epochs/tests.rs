@@ -1,4 +1,4 @@
-//! What is recorded of other servers' starts, over power cuts, and in which bytes.
+//! Tests of rollback detection, and of the format and crash safety of the peer epochs file.
 
 use super::*;
 use wal::sim_disk::{Fault, OperationKind, SimDisk};
@@ -222,8 +222,8 @@ fn without_room_for_the_file_it_is_remembered_in_memory_and_told() {
     );
 }
 
-/// Before the members are known, every incarnation of a server of the configuration file counts as
-/// known, and one without a disk of its own has another at each start.
+/// Before the members are known, every incarnation of a server in the configuration file counts as
+/// known. A server without a persistent disk has a new incarnation at each start.
 #[test]
 fn a_rolled_back_start_is_refused_however_many_incarnations_were_met() {
     let mut peer_epochs = PeerEpochs::open(SimDisk::new().disk().as_ref());
@@ -234,7 +234,7 @@ fn a_rolled_back_start_is_refused_however_many_incarnations_were_met() {
     }
 }
 
-/// The copy has heard of the term meanwhile, and still does not know its vote in it.
+/// The copy has since learned the term, but has still forgotten its vote in that term.
 #[test]
 fn a_start_that_lacked_a_term_stays_refused_when_its_server_is_recorded_again() {
     let mut peer_epochs = PeerEpochs::open(SimDisk::new().disk().as_ref());

@@ -193,7 +193,7 @@ impl QuorumLossRecovery {
             options,
             spill: None,
         };
-        let made = old.make_new(&source, &target, (wanted, number), empty, draw, gap);
+        let made = old.write_new_cluster(&source, &target, (wanted, number), empty, draw, gap);
         match made {
             Ok((identity, report)) => {
                 Ok(Self { disk: Arc::clone(&disk), target, identity, report, _lock: lock })
@@ -267,12 +267,12 @@ fn check_is_data_dir(disk: &dyn Disk) -> Result<(), QuorumLossError> {
     let directories = disk.subdirectories();
     let directories =
         directories.map_err(|source| DataDirError::Io { path: path.clone(), source })?;
-    let is_servers = |name: &String| {
+    let is_server_file = |name: &String| {
         [LOCK, NAME, INITIAL_CLUSTER].contains(&name.as_str())
             || name.starts_with(REPLACED_IDENTITY_PREFIX)
     };
     let was_recovered = directories.iter().any(|name| name.starts_with(RECOVERY_DIR_PREFIX));
-    match was_recovered || names.iter().any(is_servers) {
+    match was_recovered || names.iter().any(is_server_file) {
         true => Ok(()),
         false => Err(QuorumLossError::NoServer { path }),
     }
@@ -339,7 +339,7 @@ impl OldServer {
     }
 
     /// Durably writes the new cluster to `target`. Returns the identity that would activate it.
-    fn make_new<M: StateMachine, E: From<QuorumLossError>>(
+    fn write_new_cluster<M: StateMachine, E: From<QuorumLossError>>(
         mut self,
         source: &RecoverySource<'_>,
         target: &RecoveryTarget,
