@@ -1,5 +1,4 @@
-//! Copying a log as it lies there, damage included, before something is done to it that cannot be
-//! undone.
+//! Copies a log byte for byte, including any corruption, before a destructive operation.
 
 use std::io;
 
@@ -13,49 +12,51 @@ use crate::inventory::sequences;
 use crate::segment::segment_name;
 use crate::wal::LOCK_NAME;
 
-/// What was copied.
+/// The totals of a backup.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Backup {
-    /// How many files.
+    /// The number of files copied.
     pub files: u64,
-    /// How many bytes.
+    /// The total size of these files.
     pub bytes: u64,
-    /// How many of them the medium refused to read; they are zeros in the copy.
+    /// The number of bytes that could not be read. They are zeros in the copy.
     pub unreadable_bytes: u64,
 }
 
 /// Why a log was not backed up.
 #[derive(Debug, Error)]
 pub enum BackupError {
-    /// It would not fit; nothing was copied.
+    /// The target has too little free space. Nothing was copied.
     #[error(
         "no space: the backup and the salvage need up to {bytes} bytes, but only {room} are \
          available"
     )]
     NoSpace {
-        /// What is needed.
+        /// The required space in bytes.
         bytes: u64,
-        /// What there is.
+        /// The available space in bytes.
         room: u64,
     },
-    /// The operating system failed. What was copied so far is not a backup.
+    /// An I/O operation failed. The files copied so far are not a complete backup.
     #[error(transparent)]
     Io(#[from] Failure),
-    /// A salvage was interrupted, and what it has done so far cannot be told.
+    /// The original log could not be determined, for example because the file list of an
+    /// interrupted salvage is unreadable.
     #[error(transparent)]
     Log(#[from] OpenError),
 }
 
 impl Inspector {
-    /// Copies every file of the log into another directory, where none of them may exist, durably.
-    /// Where a salvage was interrupted, it is the log as it was before.
+    /// Durably copies every file of the log to `target`, which must not contain files of the same
+    /// names. After an interrupted salvage, this copies the log as it was before that salvage.
     ///
-    /// Fails before it copies anything if the room there is not enough for the copy and for
-    /// [salvaging](Inspector::salvage) afterwards, as if both were on one file system.
+    /// Fails before copying anything unless `target` has space for both the copy and a later
+    /// [salvage](Inspector::salvage). The check assumes that both directories share a file system.
     pub fn back_up(&self, target: &dyn Disk) -> Result<Backup, BackupError> {
         let disk = &*self.original()?;
         let names = disk.list().map_err(|error| Failure::new("list", disk.path(""), error))?;
-        let is_of_the_log = |name: &&String| *name != LOCK_NAME && !Exchange::has_prepared(name);
+        let is_of_the_log =
+            |name: &&String| *name != LOCK_NAME && !Exchange::is_prepared_name(name);
         let names: Vec<&String> = names.iter().filter(is_of_the_log).collect();
         let mut bytes: u64 = 0;
         let mut largest: u64 = 0;
@@ -65,7 +66,7 @@ impl Inspector {
             bytes = bytes.saturating_add(length);
             largest = largest.max(length);
         }
-        // Salvaging makes few segments anew, and most often one.
+        // A salvage usually rewrites one segment, so the estimate allows for two.
         let needed = bytes.saturating_add(largest.saturating_mul(2));
         let room = target.room();
         let room = room.map_err(|error| Failure::new("measure", target.path(""), error))?;
@@ -85,8 +86,8 @@ impl Inspector {
         Ok(backup)
     }
 
-    /// Whether a directory holds the segments of this log as they are, and no others: a
-    /// [backup](Inspector::back_up) that need not be made again.
+    /// Whether `target` contains identical copies of this log's segments and no other segments, so
+    /// that another [backup](Inspector::back_up) is unnecessary.
     pub fn is_backed_up(&self, target: &dyn Disk) -> Result<bool, BackupError> {
         let disk = &*self.original()?;
         let held = sequences(disk)?;
@@ -103,7 +104,8 @@ impl Inspector {
         Ok(true)
     }
 
-    /// How many bytes the segments take, of which [`verify`](Inspector::verify) reads most.
+    /// The total size of the segment files, which is about what [`verify`](Inspector::verify)
+    /// reads.
     pub fn segment_bytes(&self) -> Result<u64, Failure> {
         let mut bytes: u64 = 0;
         for sequence in sequences(&*self.disk)? {
@@ -118,11 +120,10 @@ impl Inspector {
 
 const PIECE_BYTES: u64 = 1024 * 1024;
 
-/// What is given up around a byte that cannot be read.
+/// The granularity at which unreadable data is replaced with zeros.
 const BLOCK_BYTES: usize = 512;
 
-/// Copies a file and syncs the copy. What cannot be read is zeros there; returns how many bytes
-/// that is.
+/// Copies a file and syncs the copy. Unreadable blocks become zeros; returns their size in bytes.
 pub(crate) fn copy(source: &dyn Disk, from: &str, target: &dyn Disk, to: &str) -> io::Result<u64> {
     let source = source.open(from)?;
     let target = target.create(to)?;
@@ -138,7 +139,7 @@ pub(crate) fn copy(source: &dyn Disk, from: &str, target: &dyn Disk, to: &str) -
     Ok(unreadable)
 }
 
-/// Whether two directories hold the same bytes under a name, as far as they can be read.
+/// Whether the file `name` is identical in two directories. Unreadable blocks compare as zeros.
 fn is_same(one: &dyn Disk, other: &dyn Disk, name: &str) -> io::Result<bool> {
     let (one, other) = (one.open(name)?, other.open(name)?);
     let (length, mut offset) = (one.len()?, 0_u64);
@@ -153,15 +154,14 @@ fn is_same(one: &dyn Disk, other: &dyn Disk, name: &str) -> io::Result<bool> {
     Ok(is_same)
 }
 
-/// Reads the next piece of a file of this length. Returns how many bytes of it cannot be read.
+/// Reads the chunk at `offset` of a file of `length` bytes. Returns the number of unreadable bytes.
 fn read_piece(file: &dyn File, piece: &mut Vec<u8>, offset: u64, length: u64) -> io::Result<u64> {
     let bytes = PIECE_BYTES.min(length.saturating_sub(offset));
     piece.resize(usize::try_from(bytes).map_err(io::Error::other)?, 0);
     Ok(read_or_zeros(file, piece, offset))
 }
 
-/// Fills the whole buffer from `offset`. What cannot be read is zeros; returns how many bytes that
-/// is.
+/// Fills the buffer from `offset`. Unreadable blocks become zeros; returns their size in bytes.
 pub(crate) fn read_or_zeros(file: &dyn File, buffer: &mut [u8], offset: u64) -> u64 {
     let mut unreadable: u64 = 0;
     if read_exact_at(file, buffer, offset).is_err() {

@@ -1,9 +1,12 @@
-//! Reads a file front to back through one reused buffer, and finds out exactly which bytes cannot
-//! be read when the medium refuses a large piece.
+//! A buffered sequential reader that detects inconsistent reads.
 //!
-//! It also notices a medium that reads inconsistently. What is judged by one reading and wiped by
-//! another must not have changed in between: a link that could not be read, and a moment later can,
-//! is no torn end.
+//! If a large read fails, the reader retries with only the requested bytes, so that a bad sector
+//! affects only the data in it.
+//!
+//! The reader also remembers failed reads, and reports an inconsistency if the same bytes are read
+//! successfully later. Recovery reads some data more than once, and must not act on contradictory
+//! results. For example, a link that was briefly unreadable could make an intact segment look like
+//! a torn tail, which recovery would erase.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -12,21 +15,21 @@ use std::sync::Arc;
 use crate::disk::{File, read_exact_at};
 use crate::file_cache::is_not_opened;
 
-/// How much is read at once: large enough for the device, small enough to stay in the cache of
-/// the processor until its checksum is computed.
+/// The read-ahead size. It is large enough for efficient I/O, and small enough to stay in the CPU
+/// cache until the checksums are computed.
 const READ_AHEAD_BYTES: u64 = 512 * 1024;
 
-/// How many pieces that cannot be read are remembered: every sector of eight dead segments of the
-/// usual size. A medium that refuses more is not judged at all.
+/// The maximum number of failed reads to remember: one for each sector of eight segments of the
+/// default size. Further failures are reported as an inconsistency.
 const REFUSED_MAX: usize = 1 << 20;
 
-/// A reused read buffer over one file at a time.
+/// A reusable read buffer for one file at a time.
 ///
-/// What was read of a file is not read again while that very file is looked at. A file that is
-/// written to in between is therefore opened anew before it is looked at again.
+/// The buffer is tied to a file handle, and writes do not invalidate it. After writing to a file,
+/// the caller must therefore open a new handle to read it.
 #[derive(Debug, Default)]
 pub(crate) struct CheckedReader {
-    /// The file that the buffer was filled from, kept so that no other is taken for it.
+    /// The file whose data is in the buffer. Holding it prevents the reuse of its address.
     file: Option<Arc<dyn File>>,
     buffer: Vec<u8>,
     begin: u64,
@@ -34,48 +37,46 @@ pub(crate) struct CheckedReader {
     /// The reduced read-ahead after a failed one. It doubles with each successful read, so a bad
     /// sector fails a logarithmic number of reads before the reader arrives there.
     window: Option<u64>,
-    /// Pieces that could not be read, by file and beginning; of those that begin alike the
-    /// shortest, which is the first that can be found readable.
-    refused: BTreeMap<(usize, u64), Refused>,
-    /// Why nothing that was read may be judged.
+    /// The failed reads, by file and start offset. For each start, only the shortest is kept,
+    /// because any successful read that covers a longer one also covers it.
+    refused: BTreeMap<(usize, u64), FailedRead>,
+    /// The reason why the reads so far are unreliable, if they are.
     inconsistency: Option<io::Error>,
 }
 
-/// Where a piece of a file ends that could not be read, and what the system said.
+/// The end offset and the error of a failed read.
 #[derive(Debug)]
-struct Refused {
+struct FailedRead {
     end: u64,
     kind: io::ErrorKind,
     code: Option<i32>,
 }
 
-impl Refused {
+impl FailedRead {
     fn error(&self) -> io::Error {
         self.code.map_or_else(|| self.kind.into(), io::Error::from_raw_os_error)
     }
 }
 
-/// Files are told apart by where they are in memory, which holds as long as those that were looked
-/// at are kept.
+/// Identifies a file by its address, which is unique only while the caller keeps the file open.
 fn address(file: &dyn File) -> usize {
     std::ptr::from_ref(file).cast::<()>().addr()
 }
 
 impl CheckedReader {
-    /// Forgets which pieces could not be read, before files are looked at anew.
+    /// Clears the failed reads and the inconsistency, before the files are opened and read again.
     pub(crate) fn forget_refused(&mut self) {
         self.refused.clear();
         self.inconsistency = None;
     }
 
-    /// Why nothing that was read since then may be judged: a piece that could not be read could be
-    /// read later, or a file could not be opened again.
+    /// Takes the reason why the reads since the last reset are unreliable: a failed read later
+    /// succeeded, a file could not be reopened, or too many reads failed.
     pub(crate) fn take_inconsistency(&mut self) -> Option<io::Error> {
         self.inconsistency.take()
     }
 
-    /// Reads the pieces of a file that failed once more, so that a transient error shows as an
-    /// inconsistency.
+    /// Retries the failed reads of a file, so that a transient error shows as an inconsistency.
     #[cfg(feature = "extract")]
     pub(crate) fn retry_refused(&mut self, file: &Arc<dyn File>) {
         let key = address(&**file);
@@ -111,12 +112,12 @@ impl CheckedReader {
             return;
         }
         let end = offset.saturating_add(length);
-        let refused = Refused { end, kind: error.kind(), code: error.raw_os_error() };
+        let refused = FailedRead { end, kind: error.kind(), code: error.raw_os_error() };
         let shortest = self.refused.entry((address(file), offset)).or_insert(refused);
         shortest.end = shortest.end.min(end);
     }
 
-    /// A piece was read: all of it can be.
+    /// Records an inconsistency if the buffer now covers a range whose read failed earlier.
     fn note_read(&mut self, file: &dyn File) {
         let (file, begin) = (address(file), self.begin);
         let end = begin.saturating_add(self.filled as u64);
@@ -213,7 +214,7 @@ mod tests {
             assert_eq!(reader.view(&two, 1, 0, 1).unwrap(), b"2");
         }
         drop((one, two));
-        // One that is opened when another was let go of may stand where that one stood.
+        // A newly opened file may get the address of one that was just dropped.
         for _ in 0..20 {
             for name in ["1", "2"] {
                 let file = open(name);

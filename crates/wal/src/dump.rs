@@ -1,7 +1,7 @@
-//! Every record of a log in the order in which it was written, broken places included.
+//! Lists every record of a log in the order of writing, including the invalid regions.
 //!
-//! A dump judges nothing and follows no chain: it reads batch after batch, and after a broken
-//! place goes on at the next header that is whole.
+//! A dump does not check the CRC chain, and does not distinguish corruption from a torn tail. After
+//! an invalid region, it continues at the next intact batch header.
 
 use std::ops::ControlFlow;
 
@@ -19,47 +19,47 @@ use crate::search::search;
 use crate::segment::{SEGMENT_HEADER_BYTES, segment_name};
 use crate::source::Source;
 
-/// Something that a dump comes across.
+/// One element of a dump.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Item {
     /// A segment file begins.
     Segment {
-        /// Its number.
+        /// The sequence number.
         sequence: u64,
-        /// Where it is.
+        /// The path of the file.
         path: String,
-        /// What makes it unreadable as a whole; then nothing of it follows.
+        /// The damage that makes the whole file unusable. If it is set, no batches follow.
         problem: Option<Damage>,
     },
-    /// Segment files that are not there, between two that are.
+    /// Segment files are missing between two existing ones.
     Missing {
-        /// The number of the first of them.
+        /// The first missing sequence number.
         first: u64,
-        /// The number of the last of them.
+        /// The last missing sequence number.
         last: u64,
     },
     /// A batch begins; its records follow.
     Batch {
-        /// Where in the segment.
+        /// The offset in the segment.
         offset: u64,
-        /// How long it is.
+        /// The size of the batch.
         bytes: u64,
-        /// The first index in it, or the next one if it holds no entry.
+        /// The index of the first entry, or the next index if the batch has no entries.
         first_index: u64,
-        /// Everything before it was synced when it was written.
+        /// Whether the header states that all earlier data was durable when it was written.
         claims_synced: bool,
     },
     /// A record of the batch.
     Record(Record),
-    /// Something that is not a batch stands where one should begin.
+    /// No valid batch exists where one should begin.
     Broken {
-        /// Where in the segment.
+        /// The offset in the segment.
         offset: u64,
-        /// What is wrong there.
+        /// The kind of damage.
         damage: Damage,
-        /// How far it is to the next whole header, or to the last byte that is not zero.
+        /// The size of the region, up to the next intact header or the last nonzero byte.
         bytes: u64,
-        /// The first index in it, or the next one if it holds no entry, if its header is whole.
+        /// The first index in the batch header, if that header is intact.
         first_index: Option<u64>,
     },
 }
@@ -67,7 +67,7 @@ pub enum Item {
 /// One record.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Record {
-    /// Ties the segment to the one before.
+    /// Links the segment to the previous one.
     Link {
         /// The position before the first entry of the log.
         start: Position,
@@ -78,66 +78,67 @@ pub enum Record {
         /// The metadata at that time.
         metadata: Option<Metadata>,
     },
-    /// The log was emptied; it goes on after this position.
+    /// The log was reset, which discarded all its entries.
     Reset {
-        /// The position.
+        /// The position after which the log continues.
         position: Position,
         /// The metadata at that time.
         metadata: Option<Metadata>,
     },
     /// New metadata.
     Metadata(Metadata),
-    /// Entries above this position were cut.
+    /// The entries after this position were truncated.
     Truncate(Position),
     /// An entry.
     Entry {
-        /// Its place.
+        /// The entry's index and term.
         position: Position,
         /// Its tag.
         tag: u8,
-        /// Where its payload begins in the segment.
+        /// The offset of its payload in the segment.
         offset: u64,
         /// The length of its payload.
         bytes: u64,
         /// The CRC-32 of its payload.
         checksum: u32,
-        /// The payload, if it is as it was written.
+        /// The payload, or the reason why it is unavailable.
         payload: Payload,
     },
-    /// Entries up to this position were dropped.
+    /// A prefix of the log was dropped.
     Prefix {
-        /// The position.
+        /// The last dropped entry.
         start: Position,
-        /// The oldest segment that is needed since.
+        /// The oldest segment that is still needed.
         first_sequence: u64,
     },
     /// The segment is full.
     Seal {
         /// The last entry in it.
         last: Position,
-        /// How many terms it holds, if that is listed.
+        /// The number of terms in the segment, if the seal lists them.
         terms: Option<u64>,
     },
-    /// The owner closed the log.
+    /// The log was closed cleanly.
     Close,
 }
 
 /// The condition of a payload.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Payload {
-    /// As it was written.
+    /// The payload is intact.
     Whole(Bytes),
-    /// Its checksum does not match.
+    /// The payload does not match its checksum.
     Damaged,
-    /// The medium refused to read it.
+    /// Reading the payload failed with an I/O error.
     Unreadable,
 }
 
 impl Inspector {
-    /// Shows every segment, batch and record to `visit`, oldest first, until it has seen enough.
+    /// Passes every segment, batch and record to `visit`, oldest first, until `visit` returns
+    /// [`ControlFlow::Break`].
     ///
-    /// Memory holds one batch's directory and one payload at a time. Where a salvage was
-    /// interrupted, it is the log as it was before.
+    /// Only one batch directory and one payload are in memory at a time. After an interrupted
+    /// salvage, the dump shows the log as it was before that salvage.
     pub fn dump(&self, mut visit: impl FnMut(Item) -> ControlFlow<()>) -> Result<(), OpenError> {
         let mut reader = CheckedReader::default();
         let original = self.original()?;
@@ -212,14 +213,14 @@ fn dump_segment(
     ControlFlow::Continue(())
 }
 
-/// The header at an offset, if a whole one stands there.
+/// Reads the batch header at `offset`, if it is intact.
 fn header(source: &Source, reader: &mut CheckedReader, offset: u64) -> Option<BatchHeader> {
     let room = source.capacity.saturating_sub(offset);
     let bytes = source.view(reader, offset, BATCH_HEADER_BYTES).ok()?;
     BatchHeader::decode(bytes, &source.seed, offset, room)
 }
 
-/// Shows one batch, unless `visit` has seen enough, and returns where it ends.
+/// Passes one batch and its records to `visit`, and returns the offset at which the batch ends.
 fn dump_batch(
     source: &Source,
     reader: &mut CheckedReader,
@@ -280,7 +281,7 @@ fn entry(
     Record::Entry { position, tag: row.tag, offset, bytes, checksum: row.checksum, payload }
 }
 
-/// What a row says; what it says of an entry stands partly elsewhere, where `entry` finds it.
+/// Converts a directory row to a record. `entry` converts entry rows, which also need a payload.
 fn record(row: Row, entry: impl FnOnce(EntryRow) -> Record) -> Record {
     match row {
         Row::Entry(row) => entry(row),

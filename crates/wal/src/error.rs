@@ -11,17 +11,17 @@ use crate::disk::{is_exhaustion, is_no_space};
 use crate::entry::Position;
 use crate::options::{LogId, OptionsError};
 
-/// An operating system error with what was being done to which file.
+/// An I/O error, with the operation and the path that caused it.
 ///
-/// It can be cloned, because every waiter of a poisoned log is told the same cause.
+/// It implements `Clone` because every waiter of a poisoned log receives the same cause.
 #[derive(Clone, Debug, Error)]
 #[error("{operation} {path}: {source}")]
 pub struct Failure {
-    /// What was being done.
+    /// The operation that failed.
     pub operation: &'static str,
-    /// To which file or directory.
+    /// The path of the file or directory.
     pub path: String,
-    /// What the operating system said.
+    /// The underlying I/O error.
     pub source: Arc<io::Error>,
     sequence: Option<u64>,
 }
@@ -34,12 +34,12 @@ impl Failure {
         Failure { operation, path, source, sequence: None }
     }
 
-    /// The same, of a segment that the log holds.
+    /// Adds the sequence number of the affected segment.
     pub(crate) fn of_segment(self, sequence: u64) -> Failure {
         Failure { sequence: Some(sequence), ..self }
     }
 
-    /// The sequence of the segment that could not be read or repaired, if it was one.
+    /// The sequence number of the segment that could not be read or repaired, if any.
     pub fn segment(&self) -> Option<u64> {
         self.sequence
     }
@@ -49,7 +49,7 @@ impl Failure {
         is_exhaustion(&self.source)
     }
 
-    /// Whether the medium had no space left.
+    /// Whether the disk was full.
     pub fn is_no_space(&self) -> bool {
         is_no_space(&self.source)
     }
@@ -58,22 +58,22 @@ impl Failure {
 /// Why a log could not be created.
 #[derive(Debug, Error)]
 pub enum CreateError {
-    /// There is a log here already; nothing was touched.
+    /// The directory already contains a log. Nothing was modified.
     #[error("{path} already contains a log; open it, or choose an empty directory")]
     Exists {
         /// A segment of that log, or its directory.
         path: String,
     },
-    /// Another process, or another owner in this one, has the directory.
+    /// The directory is locked by another process, or by another user of the log in this process.
     #[error("{path} is locked: the log is already in use")]
     Locked {
         /// The lock file.
         path: String,
     },
-    /// The options cannot work.
+    /// The options are invalid.
     #[error(transparent)]
     Options(#[from] OptionsError),
-    /// The operating system failed; what was made so far is removed by the next attempt.
+    /// An I/O operation failed. The next attempt removes any partly created files.
     #[error(transparent)]
     Io(#[from] Failure),
 }
@@ -81,26 +81,26 @@ pub enum CreateError {
 /// Why a log could not be opened.
 #[derive(Debug, Error)]
 pub enum OpenError {
-    /// There is no segment at all. Whoever knows that there was a log must treat this as loss.
+    /// The directory contains no segment. A caller that expects a log must treat this as data loss.
     #[error("{path} contains no log")]
     NoLog {
         /// The directory.
         path: String,
     },
-    /// Another process, or another owner in this one, has the directory.
+    /// The directory is locked by another process, or by another user of the log in this process.
     #[error("{path} is locked: the log is already in use")]
     Locked {
         /// The lock file.
         path: String,
     },
-    /// The options cannot work.
+    /// The options are invalid.
     #[error(transparent)]
     Options(#[from] OptionsError),
-    /// The operating system failed where nothing proves loss; trying again is safe.
+    /// An I/O operation failed, and there is no evidence of data loss. Retrying is safe.
     #[error(transparent)]
     Io(#[from] Failure),
-    /// The end of the log cannot be read, and nothing says what was written there last. Nothing
-    /// was touched; trying again is safe, and may succeed if the medium recovers.
+    /// The end of the log is unreadable, so the last write is unknown. Nothing was modified.
+    /// Retrying is safe, and may succeed if the disk recovers.
     #[error(
         "{failure}, at offset {offset}: the end of the log is unreadable and may contain \
          acknowledged writes, so the log cannot be opened. If the disk does not recover, rebuild \
@@ -110,10 +110,11 @@ pub enum OpenError {
     UnreadableEnd {
         /// The first offset that cannot be trusted.
         offset: u64,
-        /// What the operating system said.
+        /// The underlying I/O error.
         failure: Failure,
     },
-    /// The log is whole, and is not the one that was asked for. Nothing was touched.
+    /// The directory contains a different log than expected, or a segment of another log. Nothing
+    /// was modified.
     #[error(
         "{path} belongs to log {found}, not log {expected}: the directory was swapped, or it \
          contains a segment of another log; restore the correct files"
@@ -121,12 +122,12 @@ pub enum OpenError {
     OtherLog {
         /// The directory, or a segment in it.
         path: String,
-        /// What it holds.
+        /// The log ID that was found.
         found: LogId,
-        /// What was asked for.
+        /// The expected log ID.
         expected: LogId,
     },
-    /// The segment was written by a version of this crate that this one does not know.
+    /// The segment has a format version or feature that this version does not support.
     #[error(
         "{segment} has unsupported format version {version}, features {features:#x}; use a newer \
          program"
@@ -139,8 +140,8 @@ pub enum OpenError {
         /// Its feature bits.
         features: u32,
     },
-    /// A salvage was interrupted between the log as it was and the log that it was to leave.
-    /// [`Inspector::salvage`](crate::Inspector::salvage) finishes it.
+    /// A salvage was interrupted while it was replacing files.
+    /// [`Inspector::salvage`](crate::Inspector::salvage) completes it.
     #[error(
         "{path}: a salvage of this log was interrupted; run the salvage again before opening the \
          log"
@@ -149,7 +150,7 @@ pub enum OpenError {
         /// The directory.
         path: String,
     },
-    /// Bytes that were durable are gone, and with them history: nothing was touched.
+    /// Lost history: durable data other than payloads is corrupt or missing. Nothing was modified.
     #[error(
         "{segment} is damaged at offset {offset}: {damage}; lost: {lost}; restore the file from a \
          backup or another replica; without one, keep a copy of the directory before a salvage"
@@ -157,19 +158,19 @@ pub enum OpenError {
     Corrupt {
         /// The segment's path.
         segment: String,
-        /// The segment's number.
+        /// The segment's sequence number.
         sequence: u64,
         /// The first offset that cannot be trusted.
         offset: u64,
-        /// What is wrong there.
+        /// The kind of damage.
         damage: Damage,
-        /// Which entries can no longer be accounted for.
+        /// The entries that may be lost.
         lost: LostRange,
     },
 }
 
 impl OpenError {
-    /// Whether something is wrong with the data, rather than with the machine or the call.
+    /// Whether the error is caused by the stored data, and not by the environment or the arguments.
     pub fn is_damage(&self) -> bool {
         match self {
             OpenError::NoLog { .. }
@@ -184,34 +185,34 @@ impl OpenError {
         }
     }
 
-    /// For a place that nothing proves durable and that the medium refuses to read.
+    /// The error for an unreadable location that is not proven durable.
     pub(crate) fn unreadable_end(offset: u64, failure: &Failure) -> OpenError {
         OpenError::UnreadableEnd { offset, failure: failure.clone() }
     }
 }
 
-/// What is wrong at a damaged place.
+/// The kind of damage at a location in the log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Damage {
-    /// The file is not there.
+    /// The file is missing.
     Missing,
-    /// The file is not as long as its header says.
+    /// The file's length differs from the capacity in its header.
     Length,
-    /// The segment's own header does not match its checksum, or names another log or place.
+    /// The segment header does not match its checksum, or has the wrong sequence number.
     SegmentHeader,
-    /// The record that ties a segment to its predecessor is not whole.
+    /// The link to the previous segment is corrupt.
     Link,
-    /// The link is whole but does not continue what its predecessor ends with.
+    /// The link is intact, but does not match the end of the previous segment.
     Chain,
-    /// A batch header is not whole.
+    /// A batch header is corrupt.
     BatchHeader,
-    /// A whole batch header does not continue the batch before it.
+    /// A batch header is intact, but does not have the CRC of the preceding batch.
     Splice,
-    /// A batch's directory is not whole.
+    /// A batch directory is corrupt.
     Directory,
-    /// A whole directory says something that no writer of this format says.
+    /// A batch directory has a valid checksum, but its rows violate the format.
     Malformed,
-    /// The medium refused to read.
+    /// A read failed with an I/O error.
     Unreadable,
     /// The log ends below an index that is known to have been durable.
     BelowFloor,
@@ -235,17 +236,18 @@ impl fmt::Display for Damage {
     }
 }
 
-/// The entries that damage may have taken, as far as what is left tells.
+/// The entries that may be lost, as far as the remaining data shows.
 ///
-/// A truncation may have been among what is lost. Then entries up to `after` may have been cut, and
-/// others written in their places, and nothing tells.
+/// The lost data may have included a truncation. In that case, entries up to `after` may have been
+/// replaced too, which cannot be detected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LostRange {
     /// The last entry before the damage.
     pub after: Position,
-    /// The last index that can have been lost; unknown if nothing behind the damage names it.
+    /// The highest index that may be lost, or `None` if no data after the damage bounds it.
     pub through: Option<u64>,
-    /// No lost entry has a term above this; unknown if nothing behind the damage names one.
+    /// The highest term that a lost entry can have, or `None` if no data after the damage bounds
+    /// it.
     pub term_max: Option<u64>,
 }
 
@@ -279,10 +281,11 @@ impl fmt::Display for LostRange {
     }
 }
 
-/// Why an append was not taken. Nothing of it was staged.
+/// Why an append was rejected. No part of it was staged.
 #[derive(Clone, Debug, Error)]
 pub enum AppendError {
-    /// An earlier write failed; the log takes nothing more. What was staged may be durable or not.
+    /// An earlier write failed, and the log accepts no more writes. Previously staged data may or
+    /// may not be durable.
     #[error("the log is poisoned: {0}")]
     Poisoned(#[source] Failure),
     /// An entry does not continue the log.
@@ -293,20 +296,20 @@ pub enum AppendError {
         /// The entry that was given.
         found: Position,
     },
-    /// A truncation outside of what the log holds.
+    /// The truncation point is outside the log.
     #[error("cannot keep entries through {truncate_after}: the log contains {start}..={last}")]
     TruncateOutOfRange {
-        /// What was asked for.
+        /// The requested last index to keep.
         truncate_after: u64,
         /// The index before the first entry.
         start: u64,
         /// The last index.
         last: u64,
     },
-    /// A reset to a position whose next index does not exist.
+    /// The reset position has the maximum index, so no entry could follow it.
     #[error("cannot continue after {position}: the maximum index is reached")]
     ResetOutOfRange {
-        /// What was asked for.
+        /// The requested position.
         position: Position,
     },
     /// One payload is larger than `record_bytes_max`.
@@ -322,7 +325,7 @@ pub enum AppendError {
         /// The limit.
         max: u64,
     },
-    /// All of it together is larger than `batch_bytes_max`; split it.
+    /// The append as a whole exceeds `batch_bytes_max`. The caller must split it.
     #[error(
         "the append is too large for one batch: {bytes} bytes (limit {max}, \
          Options::batch_bytes_max)"
@@ -333,28 +336,28 @@ pub enum AppendError {
         /// The limit.
         max: u64,
     },
-    /// The medium is full. Not a byte was written; drop a prefix, or free space elsewhere.
+    /// The disk is full, and nothing was written. The caller can drop a prefix or free disk space.
     #[error(
         "no space: the append needs {bytes} bytes, but only {room} are available; drop a prefix, \
          or free disk space for one more segment (Options::segment_bytes)"
     )]
     NoSpace {
-        /// What was asked for.
+        /// The required space in bytes.
         bytes: u64,
-        /// What can be taken.
+        /// The available space in bytes.
         room: u64,
     },
     /// The [`Committer`](crate::Committer) was stopped.
     #[error("the log was stopped")]
     Stopped,
-    /// What is queued fills a batch while another one is being written; the append may be
-    /// repeated when the flush that is out has been finished.
+    /// The next batch is full while a flush is in flight. The append can be retried after that
+    /// flush has finished.
     #[error("a commit is in progress, and the next batch has no room for {bytes} more bytes")]
     InFlight {
-        /// What was asked for.
+        /// The required space in bytes.
         bytes: u64,
     },
-    /// The next segment could not be made; the log itself is unharmed and the call may be repeated.
+    /// The next segment could not be created. The log is unaffected, and the call can be retried.
     #[error("cannot create the next segment: {0}")]
     Successor(#[source] Failure),
 }
@@ -362,34 +365,34 @@ pub enum AppendError {
 /// Why a commit, a prefix removal, a job or a close failed.
 #[derive(Clone, Debug, Error)]
 pub enum WalError {
-    /// A write or a sync failed, now or before. Nothing is retried; the outcome of everything
-    /// staged and not yet acknowledged is unknown until the log is opened again.
+    /// This or an earlier write or sync failed. It is not retried. The outcome of all staged,
+    /// unacknowledged writes is unknown until the log is reopened.
     #[error("the log is poisoned: {0}")]
     Poisoned(#[source] Failure),
     /// The [`Committer`](crate::Committer) was stopped.
     #[error("the log was stopped")]
     Stopped,
-    /// A flush is out; it must be finished first.
+    /// A flush is in flight and must be finished first.
     #[error("another commit is in progress")]
     InFlight,
-    /// The flush that was brought back is not the one that is out. Nothing was changed.
+    /// The completed flush is not the one in flight. Nothing was changed.
     #[error("the completed flush is not the one that this log is waiting for")]
     ForeignFlush,
-    /// A prefix removal that reaches beyond the last entry.
+    /// The prefix to drop extends beyond the last entry.
     #[error("cannot drop entries through {through}: the last entry is {last}")]
     PrefixOutOfRange {
-        /// What was asked for.
+        /// The requested last index to drop.
         through: u64,
         /// The last index.
         last: u64,
     },
-    /// The medium is full even for a record without payload.
+    /// The disk has no space even for a record without a payload.
     #[error("no space for {bytes} bytes")]
     NoSpace {
-        /// What was asked for.
+        /// The required space in bytes.
         bytes: u64,
     },
-    /// A job failed for another reason than space; the log itself is unharmed.
+    /// A job failed for a reason other than a full disk. The log is unaffected.
     #[error("a background job failed: {0}")]
     Job(#[source] Failure),
 }
@@ -440,10 +443,10 @@ impl WriteError {
 /// Why entries could not be read.
 #[derive(Clone, Debug, Error)]
 pub enum ReadError {
-    /// The entry was dropped with a prefix, or lies before a reset.
+    /// The entry was removed by a prefix drop or a reset.
     #[error("entry {index} is no longer in the log, which starts after {start}")]
     Dropped {
-        /// What was asked for.
+        /// The requested index.
         index: u64,
         /// The index before the first entry.
         start: u64,
@@ -451,7 +454,7 @@ pub enum ReadError {
     /// The entry does not exist yet.
     #[error("entry {index} is beyond the last entry, {last}")]
     BeyondEnd {
-        /// What was asked for.
+        /// The requested index.
         index: u64,
         /// The last index.
         last: u64,
@@ -459,33 +462,34 @@ pub enum ReadError {
     /// The payload is damaged; the entry can be written again with `Wal::repair`.
     #[error("the payload of entry {position} is damaged ({segment})")]
     Lost {
-        /// Which entry.
+        /// The entry's index and term.
         position: Position,
         /// The segment's path.
         segment: String,
-        /// The segment's number.
+        /// The segment's sequence number.
         sequence: u64,
     },
-    /// The structure around the entry is damaged: what was proven at open has rotted since.
+    /// The segment's structure is corrupt. The damage occurred after opening, or in a part that
+    /// opening skipped.
     #[error("{segment} is damaged at offset {offset}: {damage}")]
     Corrupt {
         /// The segment's path.
         segment: String,
-        /// The segment's number.
+        /// The segment's sequence number.
         sequence: u64,
-        /// Where.
+        /// The offset of the damage.
         offset: u64,
-        /// What is wrong there.
+        /// The kind of damage.
         damage: Damage,
     },
-    /// The operating system failed. It is never the end of the log.
+    /// An I/O operation failed. The caller must not treat this as the end of the log.
     #[error(transparent)]
     Io(#[from] Failure),
 }
 
 impl ReadError {
-    /// The sequence of the segment that could not be read as it was written. Opening the log with
-    /// it among the [suspects](crate::OpenChecks::suspects) finds out what is wrong with it.
+    /// The sequence number of the corrupt or unreadable segment. To diagnose it, reopen the log
+    /// with this segment among the [suspects](crate::OpenChecks::suspects).
     pub fn segment(&self) -> Option<u64> {
         match self {
             ReadError::Dropped { .. } | ReadError::BeyondEnd { .. } => None,
@@ -500,13 +504,13 @@ impl ReadError {
 /// Why a damaged entry was not repaired.
 #[derive(Clone, Debug, Error)]
 pub enum RepairError {
-    /// An earlier write failed; the log takes nothing more.
+    /// A write failed, and the log accepts no more writes.
     #[error("the log is poisoned: {0}")]
     Poisoned(#[source] Failure),
-    /// That entry is not among the damaged ones.
+    /// The entry is not marked as lost, or is not in the log.
     #[error("entry {0} is not damaged, or is not in the log")]
     NotLost(Position),
-    /// The payload is not the one that was written: its length or checksum differs.
+    /// The length or checksum of the payload differs from the original.
     #[error("the replacement payload for entry {0} does not match the original")]
     WrongPayload(Position),
     /// The segment could not be read.

@@ -1,14 +1,30 @@
-//! Files that change places all at once, though each has to be renamed by itself.
+//! Replaces several segment files as one atomic operation, although each needs its own rename.
+//!
+//! The renames are first recorded in an intent file:
 //!
 //! ```text
-//! SALVAGE     two copies of the same text, each filled up with zeros to a multiple of 512 bytes:
-//!             a line with the version, a line for each file to be put aside, a line for each file
-//!             to be put in place, a line with the CRC-32 of the lines before
+//! SALVAGE     two copies of the same text, each padded with zeros to a multiple of 512 bytes:
+//!             a line with the version, a line for each old file to set aside, a line for each new
+//!             file to move into place, and a line with the CRC-32 of the preceding lines
 //! ```
 //!
-//! While that file is there the log does not open. It says what to do, and doing it twice, or half
-//! and then again, changes nothing: a file is put aside if it is not there yet, and put in place if
-//! it still has its temporary name.
+//! # Steps
+//!
+//! Each step is durable before the next one starts. The new files must already be durable under
+//! their temporary names.
+//!
+//! 1. Write the list under a temporary name.
+//! 2. Rename it to `SALVAGE`. This is the commit point.
+//! 3. Set the old files aside, by renaming them to `*.lost.N`.
+//! 4. Rename the new files to their segment names.
+//! 5. Remove `SALVAGE`.
+//!
+//! # Crash safety
+//!
+//! The log does not open while `SALVAGE` exists, so it never sees a mix of old and new files. Steps
+//! 3 to 5 are idempotent, because the directory listing shows which renames remain: an old file is
+//! set aside only if its `*.lost.N` name does not exist yet, and a new file is moved only if it
+//! still has its temporary name. This assumes that no other program removes these files.
 
 use std::io;
 
@@ -18,34 +34,35 @@ use crate::segment::{parse_segment_name, segment_name};
 
 const NAME: &str = "SALVAGE";
 
-/// It is removed like any file that is still being made.
+/// The name of the list before the commit. Its suffix makes opening remove it as a temporary file.
 const UNFINISHED: &str = "SALVAGE.wal.tmp";
 
 const FIRST_WORD: &str = "salvage";
 const VERSION: u32 = 1;
 const SECTOR_BYTES: usize = 512;
 
-/// No list is longer; a log of a TiB in the smallest usual segments stays far below.
+/// The size limit for reading the list. The list for a 1 TiB log of default-sized segments is far
+/// smaller.
 const LIST_BYTES_MAX: u64 = 64 << 20;
 
 const PREPARED_SUFFIX: &str = "-salvage.wal.tmp";
 
-/// The name of a segment that was made to take the place of another.
+/// The temporary name of the replacement for a segment.
 pub(crate) fn prepared_name(sequence: u64) -> String {
     let name = segment_name(sequence);
     format!("{}{PREPARED_SUFFIX}", name.split('.').next().unwrap_or_default())
 }
 
-/// Files to be put aside, and files to be put in their places.
+/// The renames that set old segments aside and move new ones into place.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Exchange {
-    /// Names, and the names that they get.
+    /// Pairs of a segment name and its `*.lost.N` name.
     aside: Vec<(String, String)>,
-    /// Temporary names, and the names that they get.
+    /// Pairs of a temporary name and its segment name.
     put: Vec<(String, String)>,
 }
 
-/// Whether an exchange is under way, so that the files are neither the old log nor the new one.
+/// Whether an exchange is in progress, so that the directory may mix old and new segments.
 pub(crate) fn is_under_way(names: &[String]) -> bool {
     names.iter().any(|name| name == NAME)
 }
@@ -64,7 +81,7 @@ fn rename(disk: &dyn Disk, from: &str, to: &str) -> Result<(), Failure> {
 }
 
 impl Exchange {
-    /// Has a file put aside under a name that is free among `names` and that no log looks at.
+    /// Adds a rename of `name` to the first `*.lost.N` name that is not in `names`.
     pub(crate) fn put_aside(&mut self, name: &str, names: &[String]) {
         let aside = |number: u64| format!("{name}.lost.{number}");
         let number = (0..).find(|number| !names.contains(&aside(*number))).unwrap_or_default();
@@ -79,12 +96,12 @@ impl Exchange {
         self.aside.iter().map(|(_, aside)| aside.as_str())
     }
 
-    /// Whether a file was made for an exchange that may never have been written down.
-    pub(crate) fn has_prepared(name: &str) -> bool {
+    /// Whether `name` is a temporary file of an exchange: a new segment, or the uncommitted list.
+    pub(crate) fn is_prepared_name(name: &str) -> bool {
         name == UNFINISHED || name.ends_with(PREPARED_SUFFIX)
     }
 
-    /// The exchange that is under way in a directory.
+    /// Reads the committed exchange of a directory, if there is one.
     pub(crate) fn read(disk: &dyn Disk) -> Result<Option<Exchange>, OpenError> {
         if !is_under_way(&names(disk)?) {
             return Ok(None);
@@ -119,7 +136,7 @@ impl Exchange {
         copy.repeat(2)
     }
 
-    /// Writes the list down, durably, where it does not count yet.
+    /// Writes and syncs the list under its temporary name, where it has no effect yet.
     pub(crate) fn write(&self, disk: &dyn Disk) -> Result<(), Failure> {
         let path = disk.path(UNFINISHED);
         if names(disk)?.iter().any(|name| name == UNFINISHED) {
@@ -133,21 +150,21 @@ impl Exchange {
         written().map_err(|error| Failure::new("write", &path, error))
     }
 
-    /// Lets the list that was just [written](Exchange::write) count, durably. One that counts
-    /// already is never touched again: half of a new one in its place would leave no way on.
+    /// Durably commits the list that was just [written](Exchange::write). A committed list is never
+    /// rewritten, because a torn rewrite would lose the only record of the remaining renames.
     pub(crate) fn commit(disk: &dyn Disk) -> Result<(), Failure> {
         rename(disk, UNFINISHED, NAME)?;
         sync(disk)
     }
 
-    /// Carries out what is left to be carried out, and ends the exchange.
+    /// Performs the remaining renames, and removes the list.
     pub(crate) fn finish(&self, disk: &dyn Disk) -> Result<(), Failure> {
         let before = names(disk)?;
-        for (from, to) in self.aside.iter().filter(|names| self.is_to_be_put_aside(names, &before))
-        {
+        for (from, to) in self.aside.iter().filter(|names| self.needs_set_aside(names, &before)) {
             rename(disk, from, to)?;
         }
-        // Were a file in its new place before the old one has left it, the old one would be gone.
+        // The old files must be durably set aside first. Otherwise a crash could persist only the
+        // second rename, which would overwrite an old file.
         sync(disk)?;
         for (from, to) in self.put.iter().filter(|(from, _)| before.contains(from)) {
             rename(disk, from, to)?;
@@ -160,15 +177,16 @@ impl Exchange {
         Ok(())
     }
 
-    /// A file in the place of an old one is the new one if that has left its temporary name.
-    fn is_to_be_put_aside(&self, (from, to): &(String, String), names: &[String]) -> bool {
+    /// Whether an old file still has to be set aside. If its replacement no longer has the
+    /// temporary name, the file under the segment name is that replacement.
+    fn needs_set_aside(&self, (from, to): &(String, String), names: &[String]) -> bool {
         let mut new = self.put.iter().filter(|(_, name)| name == from);
         let is_old = new.all(|(prepared, _)| names.contains(prepared));
         is_old && names.contains(from) && !names.contains(to)
     }
 
-    /// Gives every file back the name that it had, and ends the exchange. Interrupted, it leaves
-    /// one that is under way still, and less far.
+    /// Reverses the renames, and removes the list. A crash leaves the exchange committed and at an
+    /// earlier step, from which it can be finished or undone again.
     pub(crate) fn undo(&self, disk: &dyn Disk) -> Result<(), Failure> {
         let names = names(disk)?;
         for (prepared, name) in &self.put {
@@ -176,7 +194,7 @@ impl Exchange {
                 rename(disk, name, prepared)?;
             }
         }
-        // The new file must have left its place before the old one comes back to it.
+        // The new files must durably vacate the segment names before the old files return to them.
         sync(disk)?;
         for (name, aside) in self.aside.iter().filter(|(_, aside)| names.contains(aside)) {
             rename(disk, aside, name)?;
@@ -199,7 +217,7 @@ fn read_file(disk: &dyn Disk) -> io::Result<Vec<u8>> {
     let failed = read_exact_at(&*file, first, 0).err();
     match (failed, read_exact_at(&*file, second, half as u64)) {
         (Some(error), Err(_)) => Err(error),
-        // What cannot be read is zeros, and so no list.
+        // An unreadable copy is zeroed, so that it fails to decode and the other copy is used.
         (Some(_), Ok(())) => {
             first.fill(0);
             Ok(bytes)
@@ -212,7 +230,7 @@ fn read_file(disk: &dyn Disk) -> io::Result<Vec<u8>> {
     }
 }
 
-/// The version and the list in one copy, if that is whole.
+/// Decodes one copy into its version and its list. Returns `None` if the copy is corrupt.
 fn decode(copy: &[u8]) -> Option<(u32, Exchange)> {
     let length = copy.iter().rposition(|byte| *byte != 0)?.saturating_add(1);
     let text = std::str::from_utf8(copy.get(..length)?).ok()?;

@@ -1,7 +1,7 @@
-//! Looking at a log that nobody is using: what is there, whether it is whole, and every record.
+//! Offline inspection: summarizes and verifies a log that is not in use.
 //!
-//! Nothing here writes but [`Inspector::mend`], which is asked to. What opening a log would mend or
-//! remove is reported and left alone.
+//! In this module, only [`Inspector::mend`] modifies the log. The other methods report what
+//! recovery would change.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -11,15 +11,15 @@ use crate::disk::{Disk, Lock};
 use crate::entry::{Metadata, Position};
 use crate::error::{Failure, OpenError};
 use crate::file_cache::FileCache;
-use crate::inventory::{Inventory, sequences, settle_medium, take_inventory};
+use crate::inventory::{Inventory, sequences, sync_and_drop_cache, take_inventory};
 use crate::open::classify::{RecoveryPlan, TornTail};
 use crate::open::read_segments::{Content, OpenChecks};
-use crate::open::{Examined, examine, put_in_order};
+use crate::open::{Examined, apply_recovery_plan, examine};
 use crate::options::LogId;
 use crate::segment::segment_name;
 use crate::wal::{Wal, remove_temporaries, take_lock};
 
-/// A log that is looked at while nobody else has it.
+/// Access to a log that is not in use, for inspection and repair. It holds the directory's lock.
 #[derive(Debug)]
 pub struct Inspector {
     pub(crate) disk: Arc<dyn Disk>,
@@ -30,53 +30,53 @@ pub struct Inspector {
 /// The condition of a log.
 #[derive(Debug)]
 pub enum Health {
-    /// Every byte that is needed is as it was written.
+    /// All data that the log needs is intact.
     Clean,
-    /// Whole up to a last write that was cut short, which opening removes.
+    /// The log is intact except for an incomplete last write, which opening erases.
     Torn(TornTail),
-    /// Payloads are lost, or links, seals and padding can be made again; no history is lost.
+    /// Payloads are corrupt, or links, seals or padding need reconstruction. No history is lost.
     Damaged(Vec<Finding>),
-    /// History is lost; opening refuses with this error. [`Inspector::extract`] reads the entries
+    /// History is lost, and opening fails with this error. [`Inspector::extract`] reads the entries
     /// that remain.
     Lost(OpenError),
 }
 
-/// Damage that takes no history along.
+/// Corruption that does not prevent the log from opening.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Finding {
-    /// The payload of an entry is gone. If the log is replicated, another copy may have it.
+    /// The payload of an entry is corrupt. If the log is replicated, another replica may have it.
     LostPayload {
-        /// The sequence of the segment.
+        /// The sequence number of the segment.
         segment: u64,
-        /// Where the batch that holds the entry begins.
+        /// The offset of the batch that contains the entry.
         offset: u64,
         /// The entry.
         position: Position,
     },
-    /// Bytes that can be made again from what surrounds them; opening does that.
+    /// A link, seal or padding is corrupt, and opening reconstructs it.
     Mendable {
-        /// The sequence of the segment.
+        /// The sequence number of the segment.
         segment: u64,
-        /// Where they stand.
+        /// The offset of the corrupt bytes.
         offset: u64,
     },
 }
 
-/// What was put in order.
+/// The changes that [`Inspector::mend`] made.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Mended {
-    /// A last write that was cut short, and was removed.
+    /// The torn tail that was erased.
     pub torn: Option<TornTail>,
-    /// Links, seals and padding that were made again, by segment and offset.
+    /// The segment and offset of each link, seal or padding that was reconstructed.
     pub places: Vec<(u64, u64)>,
-    /// Segments that the log did not need any more, by sequence, and that were removed.
+    /// The sequence numbers of the unneeded segments that were removed.
     pub removed: Vec<u64>,
 }
 
-/// A log at a glance, from the heads and the ends of its segments.
+/// An overview of a log and its segments.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Summary {
-    /// Which log this is.
+    /// The ID of the log.
     pub log_id: LogId,
     /// The position before the first entry.
     pub start: Position,
@@ -90,39 +90,39 @@ pub struct Summary {
     pub segments: Vec<SegmentSummary>,
 }
 
-/// One segment file at a glance.
+/// An overview of one segment file.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SegmentSummary {
-    /// Its number.
+    /// The sequence number.
     pub sequence: u64,
-    /// Where it is.
+    /// The path of the file.
     pub path: String,
-    /// How long the file is.
+    /// The size of the file.
     pub bytes: u64,
-    /// How far it is used.
+    /// The offset at which the last batch ends, or 0 for an obsolete segment or a spare.
     pub used_bytes: u64,
-    /// What it is to the log.
+    /// The role of the segment in the log.
     pub role: Role,
 }
 
-/// What a segment file is to its log.
+/// The role of a segment file in its log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Role {
-    /// The log needs nothing of it; it is about to be removed.
+    /// The log no longer needs the segment and will remove it.
     Obsolete,
-    /// Full and ended by a seal.
+    /// The segment is complete and ends with a seal.
     Sealed,
-    /// Being written.
+    /// New batches are appended to the segment.
     Active,
-    /// Empty, made ahead.
+    /// The segment is preallocated and empty.
     Spare,
 }
 
 impl Inspector {
-    /// Takes the lock of a log's directory, so that what is seen stands still.
+    /// Locks the directory of a log, so that the log cannot change during the inspection.
     ///
-    /// A directory without a log is left as it is. Where nothing at all may be made, not even a
-    /// missing lock file, the disk must be a [`ReadOnlyDisk`](crate::ReadOnlyDisk).
+    /// A directory without a log is not modified. Otherwise a missing lock file is created; use a
+    /// [`ReadOnlyDisk`](crate::ReadOnlyDisk) to prevent that.
     pub fn open(disk: Arc<dyn Disk>) -> Result<Inspector, OpenError> {
         let exists = Wal::exists(&*disk);
         if !exists.map_err(|error| Failure::new("list", disk.path(""), error))? {
@@ -133,14 +133,14 @@ impl Inspector {
         Ok(Inspector { disk: Arc::new(FileCache::new(disk)), floor: None, _lock: lock })
     }
 
-    /// Holds the log to an index that is known to have been durable in it: what opening it with
-    /// that [floor](OpenChecks::floor) refuses is damage here too, and is not mended.
+    /// Sets an index that is known to have been durable in the log. Anything that fails opening
+    /// with this [floor](OpenChecks::floor) is then reported as lost history, and is not mended.
     #[must_use]
     pub fn with_floor(self, floor: Option<u64>) -> Inspector {
         Inspector { floor, ..self }
     }
 
-    /// How opening the log would check it, reading everything.
+    /// The checks for a full verification: every payload, and the floor.
     pub(crate) fn check(&self) -> OpenChecks<'static> {
         OpenChecks { floor: self.floor, ..OpenChecks::default() }
     }
@@ -159,8 +159,8 @@ impl Inspector {
         examined.ok_or_else(|| OpenError::NoLog { path: self.disk.path("") })
     }
 
-    /// Forgets what the operating system has cached of the log, so that what is looked at next is
-    /// what the medium has. Bytes that were never synced stay cached.
+    /// Drops the log's pages from the page cache, so that later reads come from the disk. Unsynced
+    /// pages stay cached.
     pub fn forget_cached(&self) -> Result<(), OpenError> {
         for sequence in sequences(&*self.disk)? {
             let name = segment_name(sequence);
@@ -171,9 +171,10 @@ impl Inspector {
         Ok(())
     }
 
-    /// Reads everything that the log needs and says in what condition it is.
+    /// Verifies all data that the log needs, and returns the log's condition.
     ///
-    /// Fails only if that cannot be said: no log, a newer format, a disk that does not answer.
+    /// Fails only if the condition cannot be determined, for example because there is no log, the
+    /// format is unsupported, or an I/O error occurs.
     pub fn verify(&self) -> Result<Health, OpenError> {
         let plan = match self.examine(self.check(), &mut CheckedReader::default()) {
             Ok(examined) => examined.plan,
@@ -192,22 +193,23 @@ impl Inspector {
         })
     }
 
-    /// Puts in order what opening the log would put in order, and nothing else: removes the torn
-    /// end, makes links, seals and padding again, and removes files that nothing needs.
+    /// Performs the same recovery as opening the log: erases the torn tail, reconstructs links,
+    /// seals and padding, and removes unneeded files.
     ///
-    /// Lost payloads stay lost. A log with lost history is left alone and gives the error of
-    /// opening it.
+    /// Corrupt payloads are not repaired. If history is lost, this fails with the same error as
+    /// opening, and modifies nothing.
     pub fn mend(&self) -> Result<Mended, OpenError> {
         let mut reader = CheckedReader::default();
-        settle_medium(&*self.disk)?;
+        sync_and_drop_cache(&*self.disk)?;
         let plan = self.examine(self.check(), &mut reader)?.plan;
-        put_in_order(&*self.disk, &plan)?;
+        apply_recovery_plan(&*self.disk, &plan)?;
         remove_temporaries(&*self.disk)?;
         let places = plan.rewrites.iter().map(|mend| (mend.source.sequence, mend.offset)).collect();
         Ok(Mended { torn: plan.torn, places, removed: plan.remove })
     }
 
-    /// The log at a glance. Reads full segments only by their ends; fails if history is lost.
+    /// Summarizes the log. Where possible, it reads only the header, link and seal of a sealed
+    /// segment. Fails if it finds lost history.
     pub fn summarize(&self) -> Result<Summary, OpenError> {
         let mut reader = CheckedReader::default();
         let check = OpenChecks { verify_from: u64::MAX, ..OpenChecks::default() };
@@ -242,7 +244,7 @@ impl Inspector {
     }
 }
 
-/// Everything that is damaged in a log whose history is whole.
+/// Lists the corruption in a log that has not lost history.
 fn findings(plan: &RecoveryPlan) -> Vec<Finding> {
     let mut offsets = BTreeMap::new();
     for part in &plan.parts {

@@ -1,5 +1,5 @@
-//! What lies in a log's directory: one look at the head of every segment, before anything is
-//! judged.
+//! Lists the segments of a log and reads the header and link of each, as the first step of
+//! examining the log.
 
 use std::sync::Arc;
 
@@ -15,17 +15,17 @@ use crate::segment::{
 };
 use crate::source::Source;
 
-/// The head of one segment file.
+/// A segment file, with the result of reading its header and link.
 #[derive(Debug)]
 pub(crate) struct Head {
     pub(crate) source: Source,
-    /// What makes the file unusable as a whole.
+    /// The damage that makes the whole file unusable, if any.
     pub(crate) problem: Option<Damage>,
-    /// The link, if it is whole.
+    /// The link, if it is intact.
     pub(crate) link: Option<WholeLink>,
 }
 
-/// A link that was read whole, or made again.
+/// An intact link, with the fields of its batch header.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct WholeLink {
     pub(crate) link: Link,
@@ -36,22 +36,22 @@ pub(crate) struct WholeLink {
 }
 
 impl WholeLink {
-    /// Whether it says enough of the segment before, which is durable and has nothing that is to
-    /// be verified if everything from `verify_from` on is.
+    /// Whether this link allows skipping the batches of the previous segment. It must prove that
+    /// segment durable, repeat its final state (a reset does not), and end below `verify_from`.
     pub(crate) fn is_enough_for(&self, verify_from: u64) -> bool {
         let ends_below = self.link.boundary.last.index < verify_from;
         self.before == Before::Synced && !self.is_reset && ends_below
     }
 }
 
-/// Heads of all segments, ascending. They belong to one log, as far as they can be read.
+/// The heads of all segments, in ascending order. All intact headers have the same log ID.
 #[derive(Debug)]
 pub(crate) struct Inventory {
     pub(crate) log_id: LogId,
     pub(crate) heads: Vec<Head>,
 }
 
-/// The sequences of all segments in a directory, ascending.
+/// The sequence numbers of all segments in a directory, in ascending order.
 pub(crate) fn sequences(disk: &dyn Disk) -> Result<Vec<u64>, Failure> {
     let names = disk.list().map_err(|error| Failure::new("list", disk.path(""), error))?;
     let mut sequences: Vec<u64> =
@@ -90,7 +90,7 @@ fn open_one(disk: &dyn Disk, sequence: u64, reader: &mut CheckedReader) -> Resul
     Ok(Opened { sequence, file, path, length, reading, is_unreadable })
 }
 
-/// Reads the heads of all segments.
+/// Reads the header and link of every segment. Returns `None` if there is no segment.
 pub(crate) fn take_inventory(
     disk: &dyn Disk,
     reader: &mut CheckedReader,
@@ -108,15 +108,14 @@ pub(crate) fn take_inventory(
     if opened.is_empty() {
         return Ok(None);
     }
-    // Without any whole header nothing can be read, and every head becomes a problem of its own.
+    // Without an intact header the log ID is unknown, and every segment is reported as unusable.
     let log_id = only_log(&opened)?.unwrap_or(LogId::NONE);
     let heads = opened.into_iter().map(|segment| inspect_head(segment, log_id, reader)).collect();
     Ok(Some(Inventory { log_id, heads }))
 }
 
-/// The log that the whole headers name. Nothing may be said, and nothing removed, of a directory
-/// into which somebody has put a segment of another log: which of them is the stranger is for
-/// people to say.
+/// The log ID in the intact segment headers. Fails if they disagree: only an operator can decide
+/// which segments are foreign, so recovery must not classify or remove any of them.
 fn only_log(opened: &[Opened]) -> Result<Option<LogId>, OpenError> {
     let mut log_id = None;
     for segment in opened {
@@ -155,7 +154,7 @@ fn inspect_head(segment: Opened, log_id: LogId, reader: &mut CheckedReader) -> H
     Head { source, problem, link }
 }
 
-/// The link of a segment, if it is whole.
+/// Reads the link of a segment. Returns `None` unless it is intact.
 fn read_link(source: &Source, reader: &mut CheckedReader) -> Option<WholeLink> {
     let (header, row) = read_control(source, reader, SEGMENT_HEADER_BYTES).ok()?;
     let (link, is_reset) = match row {
@@ -167,7 +166,7 @@ fn read_link(source: &Source, reader: &mut CheckedReader) -> Option<WholeLink> {
     Some(WholeLink { link, is_reset, crc, previous_crc, before })
 }
 
-/// The bytes of the link that continues a sealed segment, and the crc of its header.
+/// Encodes the link that follows a sealed segment into `buffer`, and returns its header CRC.
 pub(crate) fn encode_link(
     seed: &Seed,
     link: Link,
@@ -180,10 +179,12 @@ pub(crate) fn encode_link(
     encode_control(buffer, context, &Row::Link(link), next_index)
 }
 
-/// Syncs the directory and every segment, and forgets what is cached of them, so that what is read
-/// afterwards is what a power cut would leave. Also a segment that will be believed by its ends may
-/// have been mended, or repaired, by a life that ended before it had synced that.
-pub(crate) fn settle_medium(disk: &dyn Disk) -> Result<(), Failure> {
+/// Syncs the directory and every segment, and drops their cached pages, so that later reads return
+/// what would survive a power failure.
+///
+/// This includes the sealed segments that opening skips, because a previous process may have
+/// repaired one and crashed before syncing it.
+pub(crate) fn sync_and_drop_cache(disk: &dyn Disk) -> Result<(), Failure> {
     uninterrupted(|| disk.sync())
         .map_err(|error| Failure::new("sync directory", disk.path(""), error))?;
     for sequence in sequences(disk)? {

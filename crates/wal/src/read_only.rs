@@ -1,5 +1,5 @@
-//! A directory that is looked at and not touched: nothing is created, written, renamed or removed,
-//! and it works where nothing could be, such as on a read-only mount.
+//! A [`Disk`] that never creates, writes, renames or removes a file. It also works on a read-only
+//! mount.
 
 use std::fs;
 use std::io;
@@ -13,10 +13,10 @@ use crate::real_disk::LockedFile;
 use crate::real_disk::{RealFile, directory_names, file_names, idle_files_max};
 use crate::sync::locked;
 
-/// An existing directory of a real file system, for reading.
+/// Read-only access to an existing directory of a real file system.
 ///
-/// Whatever would change it fails with [`io::ErrorKind::ReadOnlyFilesystem`]. Locks are shared:
-/// several readers get along with each other, and none with an owner.
+/// Every modifying operation fails with [`io::ErrorKind::ReadOnlyFilesystem`]. Locks are shared:
+/// several readers can hold one at the same time, but not together with a writer.
 #[derive(Debug)]
 pub struct ReadOnlyDisk {
     path: PathBuf,
@@ -26,7 +26,7 @@ pub struct ReadOnlyDisk {
 }
 
 impl ReadOnlyDisk {
-    /// Opens a directory; one that does not exist is not made.
+    /// Opens an existing directory. Fails if it does not exist.
     pub fn open(path: impl AsRef<Path>) -> io::Result<Arc<ReadOnlyDisk>> {
         let path = path.as_ref();
         ReadOnlyDisk::counting(path, Arc::default()).map_err(|error| match error.kind() {
@@ -45,8 +45,7 @@ impl ReadOnlyDisk {
         Ok(Arc::new(ReadOnlyDisk { path: path.to_path_buf(), bytes_read, lock }))
     }
 
-    /// How many bytes were read through it and its subdirectories so far, to show how far
-    /// something has come.
+    /// The number of bytes read from this directory and its subdirectories, for progress reports.
     pub fn bytes_read(&self) -> u64 {
         self.bytes_read.load(Ordering::Relaxed)
     }
@@ -74,8 +73,8 @@ impl Disk for ReadOnlyDisk {
         self.open_file(name, None)
     }
 
-    /// Reads through a memory map if the lock is held. A directory without a lock file is a copy,
-    /// and nothing keeps other programs from changing that.
+    /// Uses a memory map only if the lock is held. A directory without a lock file is a copy, and
+    /// nothing prevents other programs from changing its files while they are mapped.
     fn open_sealed(&self, name: &str) -> io::Result<Box<dyn File>> {
         let lock = locked(&self.lock).upgrade();
         self.open_file(name, lock.map(|lock| Sealed { map: FileMap::default(), _lock: lock }))
@@ -110,7 +109,7 @@ impl Disk for ReadOnlyDisk {
         Ok(())
     }
 
-    /// Takes a shared lock. Where there is no lock file there is no owner either.
+    /// Takes a shared lock. If the lock file does not exist, no writer has the directory open.
     fn lock(&self, name: &str) -> io::Result<Lock> {
         let file = match fs::File::open(self.path.join(name)) {
             Ok(file) => file,
@@ -149,7 +148,7 @@ struct ReadOnlyFile {
     sealed: Option<Sealed>,
 }
 
-/// What a file has that nobody writes to.
+/// The memory map of a sealed file, and the lock that keeps writers away from it.
 #[derive(Debug)]
 struct Sealed {
     map: FileMap,

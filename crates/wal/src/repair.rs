@@ -1,7 +1,13 @@
-//! Putting payloads back that were lost, in their own places.
+//! Repairs corrupt payloads in place, with copies from the caller.
 //!
-//! The directory still says what each payload was, so only the very bytes that were written are
-//! taken. Nothing around them changes: repair never cuts, moves or renumbers anything.
+//! The batch directory still has the length and checksum of each payload, and a copy is accepted
+//! only if it matches both. A repair never truncates, moves or renumbers entries.
+//!
+//! # Crash safety
+//!
+//! A repair writes only the bytes that were originally at that location, so an interrupted repair
+//! cannot damage other data. An entry counts as lost until its payload has been synced. After a
+//! crash, a partly written payload still fails its checksum and can be repaired again.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -19,10 +25,10 @@ use crate::record::{EntryRow, Row, Rows};
 use crate::sync::locked;
 use crate::wal::Wal;
 
-/// What the directory still says of an entry whose payload is damaged.
+/// The directory information about an entry whose payload is corrupt.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LostPayload {
-    /// Where the entry stands.
+    /// The entry's index and term.
     pub position: Position,
     /// Its tag.
     pub tag: u8,
@@ -32,32 +38,32 @@ pub struct LostPayload {
     pub checksum: u32,
 }
 
-/// One file that repairs are written to, and what they put back there.
+/// The repairs to one segment file.
 #[derive(Debug)]
-struct Touched<'p> {
+struct SegmentRepair<'p> {
     file: Arc<dyn File>,
     path: Arc<str>,
-    /// What is put back, by where it begins.
-    payloads: BTreeMap<u64, PutBack<'p>>,
+    /// The payloads to write, by file offset.
+    payloads: BTreeMap<u64, Replacement<'p>>,
 }
 
-/// A payload that is put back.
+/// A verified replacement for a corrupt payload.
 #[derive(Debug)]
-struct PutBack<'p> {
+struct Replacement<'p> {
     position: Position,
     payload: &'p Bytes,
-    /// How many bytes of padding follow: some, if it is the last of its batch.
+    /// The number of padding bytes after the payload. It is zero unless the payload ends its batch.
     padding: usize,
 }
 
-impl Touched<'_> {
-    /// Writes what stands back to back in one piece, padding included. A page that cannot be read
-    /// takes all payloads in it along, and can be written over only as a whole: for a part of it
-    /// the operating system has to read the rest first.
+impl SegmentRepair<'_> {
+    /// Writes and syncs the payloads. Adjacent payloads and their padding go into one write,
+    /// because an unreadable page can only be overwritten as a whole: for a partial write, the
+    /// kernel must first read the rest of the page.
     fn write(&self) -> io::Result<()> {
         let mut run: Vec<u8> = Vec::new();
         let mut begin: u64 = 0;
-        for (offset, PutBack { payload, padding: filled, .. }) in &self.payloads {
+        for (offset, Replacement { payload, padding: filled, .. }) in &self.payloads {
             if begin.saturating_add(run.len() as u64) != *offset {
                 write_all_at(&*self.file, &run, begin)?;
                 run.clear();
@@ -71,21 +77,21 @@ impl Touched<'_> {
     }
 }
 
-/// Where a committed entry stands.
+/// The location of a committed entry.
 struct Found<'w> {
     segment: &'w Segment,
     row: EntryRow,
-    /// Where its payload begins.
+    /// The file offset of the payload.
     offset: u64,
-    /// How many bytes of padding follow, if its payload is the last of the batch.
+    /// The number of padding bytes after the payload. It is zero unless the payload ends its batch.
     padding: usize,
 }
 
 impl Wal {
-    /// What is known of a damaged entry: one of [`lost`](Wal::lost), or one that could not be
-    /// [read](Wal::read) and counts as lost from now on.
+    /// Marks an entry as lost, and returns its directory information. The entry is either already
+    /// in [`lost`](Wal::lost), or an attempt to [read](Wal::read) it has failed.
     ///
-    /// Fails with [`RepairError::NotLost`] if the log does not hold that entry on the medium.
+    /// Fails with [`RepairError::NotLost`] if the log does not have that entry on disk.
     pub fn note_lost(&mut self, position: Position) -> Result<LostPayload, RepairError> {
         let row = self.find_row(position)?.row;
         self.lost.insert(position.index, position);
@@ -93,18 +99,19 @@ impl Wal {
         Ok(LostPayload { position, tag, bytes: length, checksum })
     }
 
-    /// Writes the payload of a damaged entry again, durable before this returns.
+    /// Rewrites the payload of a corrupt entry. The repair is durable when this returns.
     ///
-    /// Fails with [`RepairError::WrongPayload`] if it is not the one that was written.
+    /// Fails with [`RepairError::WrongPayload`] if the length or checksum differs from the
+    /// original.
     pub fn repair(&mut self, position: Position, payload: &Bytes) -> Result<(), RepairError> {
         self.repair_all([(position, payload)])
     }
 
-    /// Writes the payloads of damaged entries again, all durable before this returns, with one
-    /// sync for each segment.
+    /// Rewrites the payloads of corrupt entries, with one sync per segment. All repairs are durable
+    /// when this returns.
     ///
-    /// Fails, before anything is written, at the first that is not lost or not the one that was
-    /// written.
+    /// Fails without writing anything if an entry is not lost or a payload differs from the
+    /// original. A failed write or sync poisons the log.
     pub fn repair_all<'p>(
         &mut self,
         payloads: impl IntoIterator<Item = (Position, &'p Bytes)>,
@@ -112,7 +119,7 @@ impl Wal {
         if let Err(WalError::Poisoned(failure)) = self.check_poison() {
             return Err(RepairError::Poisoned(failure));
         }
-        let mut touched: BTreeMap<u64, Touched<'p>> = BTreeMap::new();
+        let mut touched: BTreeMap<u64, SegmentRepair<'p>> = BTreeMap::new();
         for (position, payload) in payloads {
             if self.lost.get(&position.index) != Some(&position) {
                 return Err(RepairError::NotLost(position));
@@ -123,12 +130,12 @@ impl Wal {
             if !is_same {
                 return Err(RepairError::WrongPayload(position));
             }
-            let touched = touched.entry(segment.sequence).or_insert_with(|| Touched {
+            let touched = touched.entry(segment.sequence).or_insert_with(|| SegmentRepair {
                 file: Arc::clone(&segment.file),
                 path: Arc::clone(&segment.path),
                 payloads: BTreeMap::new(),
             });
-            touched.payloads.insert(offset, PutBack { position, payload, padding });
+            touched.payloads.insert(offset, Replacement { position, payload, padding });
         }
         // A repair rewrites whole cached pages. It would undo a batch that bypasses the cache and
         // is written to one of these pages at the same time.
@@ -139,7 +146,7 @@ impl Wal {
                 let failure = Failure::new("repair", &touched.path, error).of_segment(sequence);
                 return Err(self.poisoned_by_repair(failure));
             }
-            for PutBack { position, .. } in touched.payloads.into_values() {
+            for Replacement { position, .. } in touched.payloads.into_values() {
                 self.lost.remove(&position.index);
             }
         }

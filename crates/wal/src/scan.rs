@@ -1,6 +1,8 @@
-//! Reads one segment batch by batch and says how far it is whole, what it amounts to, and what it
-//! proves. It judges nothing: whether a broken place is damage or a torn tail depends on what
-//! other segments prove, and is decided in `open::classify`.
+//! Scans one segment batch by batch. The result is the segment's valid prefix, the log state after
+//! that prefix, and the offset below which the segment proves its data durable.
+//!
+//! A scan does not decide whether an invalid batch is corruption or a torn tail. That depends on
+//! proof from later segments, and is left to `open::classify`.
 
 use crate::batch::{BATCH_HEADER_BYTES, BatchHeader, Before, batch_bytes, is_padding};
 use crate::checked_reader::CheckedReader;
@@ -16,51 +18,51 @@ use crate::source::Source;
 /// How much of a segment is read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Depth {
-    /// Headers and directories.
+    /// Only batch headers and directories are read.
     Directories,
-    /// Payloads and padding too.
+    /// Payloads and padding are also verified.
     Payloads,
 }
 
 /// Where a scan begins.
 #[derive(Clone, Debug)]
 pub(crate) enum Begin {
-    /// At the link on the medium.
+    /// At the link that is stored in the segment.
     Link,
-    /// Behind a link that is rotten on the medium and was made again from the segment before.
+    /// After a corrupt link that was reconstructed from the previous segment.
     Given { link: Link, end: u64, crc: u32, previous_crc: u32 },
 }
 
-/// A batch whose directory is whole and something else is not.
+/// A batch with an intact header and directory, but with corrupt payloads or padding.
 #[derive(Clone, Debug)]
 pub(crate) struct DamagedBatch {
     pub(crate) offset: u64,
     /// The last index before the batch.
     pub(crate) last_before: u64,
-    /// Its entries whose payloads do not match, as far as later batches did not cut them.
+    /// The entries with corrupt payloads, except those that later batches truncated or dropped.
     pub(crate) lost: Vec<Position>,
-    /// Where its padding begins and ends, if that is not as it was written.
+    /// The start and end offsets of the padding, if it is corrupt.
     pub(crate) padding: Option<(u64, u64)>,
     /// Whether only the padding is damaged, so that the batch is intact after opening.
     pub(crate) is_mendable: bool,
-    /// Set if the medium refused to read, which a torn write never causes.
+    /// The error of a failed read. A torn write never makes a sector unreadable.
     pub(crate) unreadable: Option<Failure>,
 }
 
-/// Why a scan went no further.
+/// Why a scan stopped.
 #[derive(Clone, Debug)]
 pub(crate) enum Stop {
     /// The last batch is a seal.
     Sealed,
-    /// Nothing but zeros follows.
+    /// Only zeros follow the last batch.
     End,
-    /// The caller asked to stop here.
+    /// The scan reached the caller's limit.
     Limit,
-    /// What stands here is not a batch.
+    /// The next bytes are neither a valid batch nor all zeros.
     Broken(Broken),
 }
 
-/// A place where a batch should begin and does not.
+/// A location at which a batch should begin, but no valid batch exists.
 #[derive(Clone, Debug)]
 pub(crate) struct Broken {
     pub(crate) damage: Damage,
@@ -68,40 +70,40 @@ pub(crate) struct Broken {
     pub(crate) beyond: Option<Beyond>,
 }
 
-/// The first whole batch header behind a broken place.
+/// The first index and term of the first intact batch header after an invalid batch.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Beyond {
     pub(crate) first_index: u64,
     pub(crate) term: Option<u64>,
 }
 
-/// What a segment amounts to.
+/// The result of scanning a segment.
 #[derive(Clone, Debug)]
 pub(crate) struct Scan {
     pub(crate) link: Link,
     pub(crate) link_end: u64,
-    /// The crc that the link expects of the predecessor's last batch.
+    /// The CRC that the link stores for the last batch of the previous segment.
     pub(crate) link_previous_crc: u32,
-    /// The state of the log behind the last whole batch.
+    /// The state of the log after the last valid batch.
     pub(crate) log_state: SegmentState,
     pub(crate) extents: Extents,
-    /// Where the last whole batch ends.
+    /// The offset at which the last valid batch ends.
     pub(crate) end: u64,
-    /// The crc of the last batch, and whether everything before it was synced.
+    /// The header CRC of the last valid batch. `last_before` is that batch's synced flag.
     pub(crate) last_crc: u32,
     pub(crate) last_before: Before,
-    /// Where the seal begins, if there is one.
+    /// The offset of the seal, if there is one.
     pub(crate) seal_offset: Option<u64>,
     pub(crate) closed: bool,
     pub(crate) batches: u64,
     pub(crate) entries: u64,
     pub(crate) damaged: Vec<DamagedBatch>,
-    /// Something in this segment proves that all bytes below this offset were durable.
+    /// A batch header in this segment proves that all bytes below this offset were durable.
     pub(crate) proof: u64,
     pub(crate) stop: Stop,
 }
 
-/// A directory's row of an entry, reduced to what verification needs.
+/// The fields of an entry's directory row that are needed to verify its payload.
 #[derive(Clone, Copy, Debug)]
 struct Expected {
     length: u64,
@@ -109,9 +111,9 @@ struct Expected {
     position: Position,
 }
 
-/// Scans a segment until it ends, breaks, or reaches `until`.
+/// Scans a segment up to its end, its first invalid batch, or the offset `until`.
 ///
-/// Fails with what is wrong at the beginning if there is no whole link to begin from.
+/// Fails if the scan begins at the link and that link is invalid.
 pub(crate) fn scan(
     source: &Source,
     reader: &mut CheckedReader,
@@ -148,7 +150,8 @@ pub(crate) fn scan(
     Ok(scanner.state)
 }
 
-/// Reads the batch at `offset` as far as its first row, which says what kind of batch it is.
+/// Reads the header and the first row of the batch at `offset`. That row identifies a link, a reset
+/// or a seal.
 pub(crate) fn read_control(
     source: &Source,
     reader: &mut CheckedReader,
@@ -229,7 +232,7 @@ struct Scanner<'a> {
 }
 
 impl Scanner<'_> {
-    /// Takes in one batch; false when there is none to take.
+    /// Processes one batch. Returns false when the scan has stopped.
     fn step(&mut self) -> bool {
         let offset = self.state.end;
         let room = self.source.capacity.saturating_sub(offset);
@@ -264,13 +267,14 @@ impl Scanner<'_> {
         let is_link = offset == SEGMENT_HEADER_BYTES;
         if !is_link && header.previous_crc != self.state.last_crc {
             if header.before == Before::Synced {
-                // It says that what stands before it was durable, but it continues something
-                // else: the batch that it continues was there and is gone.
+                // The header proves that its predecessor was durable, but a different batch
+                // precedes it now. The proof includes this offset, so that the mismatch counts as
+                // corruption and not as a torn tail.
                 self.state.proof = self.state.proof.max(offset.saturating_add(1));
             }
             return Err(Broken::at(Damage::Splice));
         }
-        // The header says this alone: its directory may stand in a sector that never arrived.
+        // The header alone is proof, even if the sector with its directory never reached the disk.
         if header.before == Before::Synced {
             self.state.proof = self.state.proof.max(offset);
         }
@@ -292,7 +296,7 @@ impl Scanner<'_> {
         Ok(())
     }
 
-    /// Carries out the rows of a batch; `None` if they are not what a writer writes.
+    /// Applies the rows of a batch to the log state. Returns `None` if they violate the format.
     fn apply(&mut self, header: &BatchHeader, offset: u64) -> Option<()> {
         self.expected.clear();
         let state = &mut self.state;
@@ -339,7 +343,7 @@ impl Scanner<'_> {
         Some(())
     }
 
-    /// Compares payloads and padding with what the directory says.
+    /// Verifies the payloads and padding of a batch, and records any damage.
     fn verify(&mut self, header: &BatchHeader, offset: u64, last_before: u64) {
         let mut at = offset
             .saturating_add(BATCH_HEADER_BYTES)
@@ -367,8 +371,9 @@ impl Scanner<'_> {
         match self.source.view(self.reader, at, end.saturating_sub(at)) {
             Ok(padding) if is_padding(padding) => {}
             Ok(_) => damaged.padding = Some((at, end)),
-            // No part of a sector that cannot be read can be written. The payload that ends in it
-            // is lost as well, and whoever puts that back writes the padding along.
+            // Unreadable padding is not rewritten by itself, because a partial write to an
+            // unreadable sector fails. The payload that ends in this sector is lost too, and its
+            // repair also writes the padding.
             Err(failure) => damaged.unreadable = Some(failure),
         }
         damaged.is_mendable = damaged.lost.is_empty() && damaged.unreadable.is_none();
@@ -377,8 +382,8 @@ impl Scanner<'_> {
         }
     }
 
-    /// Looks at everything behind the last whole batch: zeros, or something broken and what may
-    /// stand behind it.
+    /// Ends the scan at `offset`. Searches the rest of the segment to distinguish the normal end
+    /// from an invalid batch, and to find proof that this batch was durable.
     fn stop_at(&mut self, offset: u64, mut broken: Broken) {
         let found = search(self.source, self.reader, offset);
         if let Some(proof) = found.proof {
@@ -400,7 +405,7 @@ impl Scanner<'_> {
     }
 }
 
-/// The term of the first entry of a batch, if it has one and its directory is whole.
+/// The term of the first entry of a batch, if it has one and its directory is intact.
 fn first_term(
     source: &Source,
     reader: &mut CheckedReader,

@@ -1,8 +1,9 @@
-//! Reading old segments again while the log runs, so that rot is found while another copy of what
-//! it took still exists.
+//! Scrubbing: verifies sealed segments while the log is open, to find corruption while another
+//! replica still has a copy of the data.
 //!
-//! The work is handed out, like everything that takes long: a segment is read in full on whatever
-//! thread its owner likes, from the medium and not from the cache, and the findings come back.
+//! The log does not do the slow work itself. [`Wal::scrub`] returns a task that the caller runs on
+//! any thread, and [`Wal::finish_scrub`] records the result. The task drops the segment's cached
+//! pages first, so that it verifies the data on disk.
 
 use std::sync::Arc;
 
@@ -15,7 +16,7 @@ use crate::segment::segment_name;
 use crate::source::Source;
 use crate::wal::Wal;
 
-/// One full segment to be read.
+/// A task that verifies one sealed segment.
 #[derive(Debug)]
 pub struct Scrub {
     disk: Arc<FileCache>,
@@ -23,7 +24,7 @@ pub struct Scrub {
     end: u64,
 }
 
-/// A segment that was read, and what was found.
+/// The result of a [`Scrub`], to be passed to [`Wal::finish_scrub`].
 #[derive(Debug)]
 pub struct Scrubbed {
     sequence: u64,
@@ -31,18 +32,18 @@ pub struct Scrubbed {
 }
 
 impl Scrub {
-    /// The number of the segment, to be handed to [`Wal::scrub`] for the next one.
+    /// The sequence number of the segment. Pass it to [`Wal::scrub`] to get the next task.
     pub fn sequence(&self) -> u64 {
         self.source.sequence
     }
 
-    /// Reads the segment.
+    /// Reads and verifies the segment.
     pub fn run(self) -> Scrubbed {
         Scrubbed { sequence: self.source.sequence, found: self.read() }
     }
 
-    /// The file is opened by its name, since the log may hold one open that has lost its name, and
-    /// stays open, so that nothing has to be opened again in the middle.
+    /// Opens the file by name, because the log's own handle would not reveal that the file was
+    /// deleted. The new handle stays open for the whole scan, so that no reopening can fail in it.
     fn read(&self) -> Result<Vec<Position>, ReadError> {
         let Source { sequence, path, .. } = &self.source;
         let failed = |operation, error| Failure::new(operation, path, error).of_segment(*sequence);
@@ -56,11 +57,11 @@ impl Scrub {
 }
 
 impl Wal {
-    /// The oldest full segment with a number above `after`, to be read again; `None` if there is
-    /// no other, and when the log is poisoned. Begin with zero.
+    /// Returns a task for the oldest sealed segment with a sequence number above `after`. Pass 0 to
+    /// start. Returns `None` if there is no such segment, or if the log is poisoned.
     ///
-    /// A segment whose seal a flush is about to write is not full yet: what is missing there would
-    /// look like damage. A segment whose entries were all dropped before it was sealed is skipped:
+    /// A segment whose seal is still in flight is excluded, because the unwritten data would look
+    /// like corruption. A segment whose entries were all dropped before it was sealed is skipped:
     /// its entries are never read again, and the next drop removes it.
     pub fn scrub(&self, after: u64) -> Option<Scrub> {
         if self.poison.is_some() {
@@ -74,12 +75,12 @@ impl Wal {
         Some(Scrub { disk: Arc::clone(&self.disk), source: segment.source(), end: segment.end })
     }
 
-    /// Takes note of what was found, and returns the entries that are known as damaged only since.
+    /// Records the result of a scrub, and returns the corrupt entries that were not known before.
+    /// Entries that were truncated or dropped during the scrub are not reported.
     ///
-    /// [`ReadError::Corrupt`] means that the segment's structure has rotted: the log goes on, but
-    /// it would not open again. [`ReadError::Io`] means that its structure could not be read: the
-    /// file is gone, the medium refuses it, or the machine had nothing left to open it with.
-    /// Entries that were cut or dropped meanwhile are not reported.
+    /// [`ReadError::Corrupt`] means that the segment's structure is corrupt: the log keeps running,
+    /// but may fail to open again. [`ReadError::Io`] means that the structure could not be read,
+    /// because of a missing file, a disk error, or a lack of resources to open the file.
     pub fn finish_scrub(&mut self, scrubbed: Scrubbed) -> Result<Vec<Position>, ReadError> {
         let Scrubbed { sequence, found } = scrubbed;
         let is_held = |lost: &Position| {
@@ -89,7 +90,7 @@ impl Wal {
         let is_new = |lost: &Position| lost.index > self.start.index && is_held(lost);
         let found = match found {
             Ok(found) => found,
-            // A segment that is gone meanwhile cannot be damaged.
+            // The log removed the segment during the scrub, so the error does not matter.
             Err(_) if self.segments.get(sequence).is_none() => return Ok(Vec::new()),
             Err(error) => return Err(error),
         };

@@ -1,19 +1,22 @@
-//! Searches what stands behind a place where no batch begins: for whole headers, which prove that
-//! bytes were durable, and for anything but zeros. It goes over every byte once, whatever is there.
+//! Searches the rest of a segment after its last valid batch.
+//!
+//! The search looks for intact batch headers, which can prove that earlier data was durable, and
+//! for nonzero bytes, which show that something was written. Batch lengths cannot be trusted here,
+//! so every aligned offset is tried. The time is linear in the segment size for any contents.
 
 use crate::batch::{ALIGNMENT, BATCH_HEADER_BYTES, BatchHeader, Before};
 use crate::checked_reader::CheckedReader;
 use crate::error::Failure;
 use crate::source::Source;
 
-/// What stands behind a place where no batch begins.
+/// The result of a search.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Found {
-    /// The offset of a whole header that says that everything before it was synced.
+    /// The offset of an intact header with the synced flag, which proves all earlier data durable.
     pub(crate) proof: Option<u64>,
-    /// The first whole header behind the place, whatever it says.
+    /// The first intact header, with or without the synced flag, and its offset.
     pub(crate) beyond: Option<(u64, BatchHeader)>,
-    /// One past the last byte that is not zero; complete only if there is no proof.
+    /// The offset after the last nonzero word. If the search stopped early, more data may follow.
     pub(crate) dirty_end: u64,
     pub(crate) unreadable: Option<Failure>,
     /// The end of the last sector that could not be read.
@@ -21,12 +24,12 @@ pub(crate) struct Found {
 }
 
 const SEARCH_BLOCK_BYTES: u64 = 4096;
-/// A block that was never written, as most are.
+/// An unwritten block. Most searched blocks are unwritten, and one comparison skips them.
 const BLANK: [u8; SEARCH_BLOCK_BYTES as usize] = [0; SEARCH_BLOCK_BYTES as usize];
 const SECTOR_BYTES: u64 = 512;
 
-/// Searches a segment from `from` on for whole batch headers and for anything but zeros. A header
-/// at `from` itself proves nothing about the bytes at `from`, and is passed over.
+/// Searches a segment from `from` on for intact batch headers and nonzero bytes, and stops at the
+/// first proof. A header at `from` is skipped, because it cannot prove its own batch durable.
 pub(crate) fn search(source: &Source, reader: &mut CheckedReader, from: u64) -> Found {
     search_until(source, reader, from, |found| found.proof.is_some())
 }
@@ -48,7 +51,7 @@ fn search_until(
     while block < source.capacity && !is_done(&found) {
         let left = source.capacity.saturating_sub(block);
         let own = SEARCH_BLOCK_BYTES.min(left);
-        // The overlap lets a header be seen that begins in this block and ends in the next.
+        // The overlap covers a header that begins in this block and ends in the next.
         let length = own.saturating_add(BATCH_HEADER_BYTES).min(left);
         match source.view(reader, block, length) {
             Ok(bytes) => search_block(source, bytes, block, own, from, &mut found),

@@ -1,12 +1,22 @@
-//! Decides which broken places are damage and which are the torn end of the log.
+//! Distinguishes corruption from a torn tail, and produces the recovery plan.
 //!
-//! The one rule: a broken place is damage if anything valid says that the bytes there were synced,
-//! and the torn end of the log otherwise. What can say so is a batch header behind the place that
-//! was written after a sync (in the same segment or a later one, links and seals included), and
-//! the caller's floor. A valid piece behind the place that makes no such claim proves nothing: the
-//! sectors of one write reach the medium in any order.
+//! An invalid batch is corruption if there is proof that it was durable. Otherwise it is the torn
+//! tail: a write that a crash interrupted, and that was therefore never acknowledged. There are two
+//! kinds of proof:
 //!
-//! Nothing here writes. What is to be put in order stands in the result.
+//! - An intact batch header with the *synced* flag follows it, in the same or a later segment. The
+//!   flag states that all earlier data was durable when that batch was written. Links and seals are
+//!   batches too.
+//! - The log before the invalid batch ends below the caller's floor.
+//!
+//! A later batch without the flag proves nothing, because unsynced sectors can reach the disk in
+//! any order.
+//!
+//! Corruption that affects only payloads or padding is recorded in the plan, and the log opens. Any
+//! other corruption is lost history. Two cases are never treated as torn, because a crash cannot
+//! cause them: an unreadable sector, and invalid rows in a directory with a valid checksum.
+//!
+//! This module does not write. All changes are returned in the [`RecoveryPlan`].
 
 use crate::batch::{BATCH_HEADER_BYTES, BatchHeader, Before, padding};
 use crate::checked_reader::CheckedReader;
@@ -24,20 +34,20 @@ use crate::search::search;
 use crate::segment::SEGMENT_HEADER_BYTES;
 use crate::source::Source;
 
-/// The end of the log, where something stands that is not whole and that nothing proves durable.
+/// An incomplete write at the end of the log that nothing proves durable.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TornTail {
-    /// The sequence of the segment.
+    /// The sequence number of the segment.
     pub segment: u64,
-    /// Where the torn bytes begin.
+    /// The offset at which the torn data begins.
     pub offset: u64,
-    /// How many bytes from there to the last one that is not zero.
+    /// The length of the torn data, up to its last nonzero byte.
     pub bytes: u64,
-    /// The last entry before it.
+    /// The last entry before the torn data.
     pub after: Position,
 }
 
-/// A stretch of a segment that is to read as zeros.
+/// A byte range of a segment that recovery overwrites with zeros.
 #[derive(Debug)]
 pub(crate) struct ZeroRange {
     pub(crate) source: Source,
@@ -45,45 +55,45 @@ pub(crate) struct ZeroRange {
     pub(crate) to: u64,
 }
 
-/// What a segment without a whole link holds, if nothing in it says that bytes were durable.
+/// The result of searching a segment that has no intact link.
 enum Unlinked {
-    /// Nothing but zeros from here on.
+    /// The end of the nonzero data that the search found.
     DirtyUpTo(u64),
-    /// The medium refused to read some of it; the rest is zeros from `dirty_end` on. A segment in
-    /// use has something else than zeros where its link stands, if that can be read.
+    /// Some sectors are unreadable, and the readable ones are zero from `dirty_end` on. If the
+    /// location of the link is readable and zero, the segment was never used.
     Unreadable { failure: Failure, dirty_end: u64, is_link_readable: bool },
 }
 
-/// What a directory amounts to, and what is to be done about it.
+/// The state of a log, and the changes that recovery must make to its files.
 #[derive(Debug)]
 pub(crate) struct RecoveryPlan {
     pub(crate) log_id: LogId,
     /// The segments of the log, oldest first.
     pub(crate) parts: Vec<Part>,
-    /// Where the log goes on, if the last part is sealed.
+    /// The segment in which writing continues, if the last part is sealed.
     pub(crate) successor: Option<Source>,
-    /// An empty segment behind that.
+    /// A preallocated, empty segment after the one in which writing continues.
     pub(crate) spare: Option<Source>,
     pub(crate) torn: Option<TornTail>,
     pub(crate) zero_ranges: Vec<ZeroRange>,
     pub(crate) rewrites: Vec<RewriteBytes>,
-    /// Segments that the log does not need, by sequence.
+    /// The sequence numbers of the segments that the log does not need.
     pub(crate) remove: Vec<u64>,
-    /// Entries whose payloads are gone although they were durable, each with its segment.
+    /// The durable entries with corrupt payloads, each with the sequence number of its segment.
     pub(crate) lost: Vec<(u64, Position)>,
 }
 
 impl RecoveryPlan {
-    /// Has a spare of another size than `segment_bytes` removed, to be made again: in one that is
-    /// too small, the largest records that the options allow would never find a place.
+    /// Schedules the removal of a spare whose size differs from `segment_bytes`, so that it is
+    /// recreated. A smaller spare might not fit the largest record that the options allow.
     ///
-    /// It stays if the disk, with `room` bytes left, could not hold the one to be made instead.
+    /// The spare is kept if the disk, with `room` free bytes, has no space for its replacement.
     pub(crate) fn replace_spare(&mut self, segment_bytes: u64, room: u64) {
-        let is_odd = |spare: &mut Source| {
+        let is_replaceable = |spare: &mut Source| {
             let room = room.saturating_add(spare.capacity);
             spare.capacity != segment_bytes && room >= segment_bytes
         };
-        if let Some(spare) = self.spare.take_if(is_odd) {
+        if let Some(spare) = self.spare.take_if(is_replaceable) {
             self.zero_ranges.retain(|wipe| wipe.source.sequence != spare.sequence);
             self.remove.push(spare.sequence);
         }
@@ -105,22 +115,22 @@ impl RecoveryPlan {
     }
 }
 
-/// Reads a directory and says what is to be done about it. `None` if there is no segment at all.
+/// Reads a log and plans its recovery. Returns `None` if there is no segment.
 pub(crate) fn plan_recovery(
     disk: &dyn Disk,
     check: OpenChecks<'_>,
     reader: &mut CheckedReader,
 ) -> Result<Option<RecoveryPlan>, OpenError> {
     let Some(mut segments) = SegmentReader::begin(disk, check, reader)? else { return Ok(None) };
-    // A torn batch may have said anything, also which segments are needed no more. So when one is
-    // found, everything is read again as if the log ended before it.
+    // A torn batch may contain any record, including one that declares older segments obsolete.
+    // When one is found, the log is therefore read again as if it ended before that batch.
     loop {
         let mut plan = match segments.plan() {
             Ok(plan) => plan,
             Err(ReadFailure::Fatal(error)) => return Err(error),
             Err(ReadFailure::BrokenLink { sequence, error }) => {
-                let is_all_told = segments.search_behind(sequence)?;
-                if !is_all_told || segments.proof > (sequence, SEGMENT_HEADER_BYTES) {
+                let is_proof_complete = segments.search_later_segments(sequence)?;
+                if !is_proof_complete || segments.proof > (sequence, SEGMENT_HEADER_BYTES) {
                     return Err(error);
                 }
                 segments.cut_at((sequence, SEGMENT_HEADER_BYTES));
@@ -131,7 +141,7 @@ pub(crate) fn plan_recovery(
             segments.cut_at(cut);
             continue;
         }
-        segments.report_cut(&mut plan)?;
+        segments.plan_torn_tail(&mut plan)?;
         plan.keep_evidence(segments.proof);
         segments.check_floor(&plan)?;
         plan.rewrites.append(&mut segments.rewrites);
@@ -168,7 +178,7 @@ impl SegmentReader<'_> {
     fn plan(&mut self) -> Result<RecoveryPlan, ReadFailure> {
         let tail = self.read_tail()?;
         self.check_tail(&tail)?;
-        self.check_behind(&tail)?;
+        self.check_later_segments(&tail)?;
         let mut plan = RecoveryPlan {
             log_id: self.log_id,
             parts: self.read(tail)?,
@@ -180,12 +190,13 @@ impl SegmentReader<'_> {
             remove: Vec::new(),
             lost: Vec::new(),
         };
-        self.look_behind(&mut plan)?;
+        self.plan_later_segments(&mut plan)?;
         Ok(plan)
     }
 
-    /// Damage in the newest segment may have taken along what it says about older ones, and these
-    /// would then be missed without reason.
+    /// Reports corruption in the newest segments before older ones are read. The corrupt region may
+    /// have contained a prefix record, and the segments that it made obsolete would otherwise be
+    /// reported as missing.
     fn check_tail(&self, tail: &[Part]) -> Result<(), OpenError> {
         for part in tail {
             let Content::Scanned(scanned) = &part.content else { continue };
@@ -198,9 +209,9 @@ impl SegmentReader<'_> {
         Ok(())
     }
 
-    /// The same goes for a segment behind them that is unusable as a whole, unless it held nothing.
-    /// One that the medium refuses to read now is looked at again later: it may answer then.
-    fn check_behind(&mut self, tail: &[Part]) -> Result<(), OpenError> {
+    /// Does the same as `check_tail` for later segments that are unusable as a whole, unless they
+    /// are empty. Unreadable segments are left to `plan_later_segments`, which reads them again.
+    fn check_later_segments(&mut self, tail: &[Part]) -> Result<(), OpenError> {
         let Some((last, scanned)) = last_scan(tail) else { return Ok(()) };
         let (last, after) = (last.sequence, scanned.log_state.boundary.last);
         let is_broken = matches!(scanned.stop, Stop::Broken(_));
@@ -211,20 +222,20 @@ impl SegmentReader<'_> {
         let behind = self.heads.iter().filter(|head| head.source.sequence > last);
         let behind: Vec<(Source, Damage)> = behind.filter_map(unusable).collect();
         for (source, problem) in behind {
-            if !self.holds_nothing(&source, problem, is_broken)? {
+            if !self.is_empty_segment(&source, problem, is_broken)? {
                 return Err(corrupt(&source, 0, problem, unknown_loss(after)));
             }
         }
         Ok(())
     }
 
-    /// Looks at what stands behind the last segment that holds batches: its successor, if it is
-    /// sealed, and an empty spare. Without syncs there may be more, of which nothing is whole.
-    fn look_behind(&mut self, plan: &mut RecoveryPlan) -> Result<(), OpenError> {
+    /// Classifies the segments after the last one with batches: its successor, if it is sealed, and
+    /// a spare. If syncing is disabled, further segments without an intact link can follow.
+    fn plan_later_segments(&mut self, plan: &mut RecoveryPlan) -> Result<(), OpenError> {
         let Some((last, scanned)) = last_scan(&plan.parts) else { return Ok(()) };
         let after = scanned.log_state.boundary.last;
         let is_sealed = scanned.seal_offset.is_some();
-        // What is broken there may have been the seal, and then what follows was in use.
+        // The invalid batch may have been the seal, in which case the next segment was in use.
         let is_broken = matches!(scanned.stop, Stop::Broken(_));
         let last = last.sequence;
         let mut next = last.saturating_add(1);
@@ -245,7 +256,7 @@ impl SegmentReader<'_> {
             let sequence = source.sequence;
             let is_successor = is_sealed && sequence == next && plan.successor.is_none();
             if let Some(problem) = problem {
-                if is_successor || !self.holds_nothing(&source, problem, is_broken)? {
+                if is_successor || !self.is_empty_segment(&source, problem, is_broken)? {
                     return Err(corrupt(&source, 0, problem, unknown_loss(after)));
                 }
                 plan.remove.push(sequence);
@@ -254,7 +265,7 @@ impl SegmentReader<'_> {
             let from = SEGMENT_HEADER_BYTES;
             let to = match self.search_unlinked(&source) {
                 Unlinked::DirtyUpTo(to) => to,
-                // A spare was never written to. One that cannot be read is made again.
+                // A spare contains no data, so an unreadable one can be removed and recreated.
                 Unlinked::Unreadable { dirty_end, is_link_readable, .. }
                     if !is_successor && dirty_end <= from && (is_link_readable || !is_broken) =>
                 {
@@ -291,14 +302,14 @@ impl SegmentReader<'_> {
         }
     }
 
-    /// Searches a segment without a whole link for anything that says that bytes were durable.
+    /// Searches a segment without an intact link for proof that earlier data was durable.
     fn search_unlinked(&mut self, source: &Source) -> Unlinked {
         let found = search(source, self.reader, SEGMENT_HEADER_BYTES);
         if let Some(proof) = found.proof {
             self.note_proof(source.sequence, proof);
         }
-        // A header in the link's own place says nothing about this segment, but all about the
-        // ones before it.
+        // `search` skips the header at the link's offset. That header proves nothing about this
+        // segment, but its synced flag covers all earlier segments.
         let room = source.capacity.saturating_sub(SEGMENT_HEADER_BYTES);
         let bytes = source.view(self.reader, SEGMENT_HEADER_BYTES, BATCH_HEADER_BYTES);
         let is_link_readable = bytes.is_ok();
@@ -315,12 +326,13 @@ impl SegmentReader<'_> {
         }
     }
 
-    /// Whether a segment that is unusable as a whole is an empty one, which is all that may be
-    /// given up. No crash makes a segment unusable: it was whole before the log relied on it.
+    /// Whether an unusable segment is empty, and can therefore be removed. A crash cannot make a
+    /// segment unusable, because it is complete and durable before the log uses it. An unusable
+    /// segment with data is therefore lost history.
     ///
-    /// If the link is not there or cannot be read, it is taken for zeros only if the segment before
-    /// ends as one that is still being written does, and not at a broken place.
-    fn holds_nothing(
+    /// If the link's bytes are missing or unreadable, they are assumed to be zero only if the
+    /// previous segment does not end with an invalid batch, which could have been its seal.
+    fn is_empty_segment(
         &mut self,
         source: &Source,
         problem: Damage,
@@ -340,15 +352,15 @@ impl SegmentReader<'_> {
         }
     }
 
-    /// Notes everything that segments behind one say about what was durable. False if one of them
-    /// is unusable and was in use, so that what it said is not known.
-    fn search_behind(&mut self, sequence: u64) -> Result<bool, OpenError> {
+    /// Collects proof of durability from the segments after `sequence`. Returns false if one of
+    /// them is unusable and was in use, because it may have contained such proof.
+    fn search_later_segments(&mut self, sequence: u64) -> Result<bool, OpenError> {
         let behind = self.heads.iter().filter(|head| head.source.sequence > sequence);
         let behind: Vec<(Source, Option<Damage>)> =
             behind.map(|head| (head.source.clone(), head.problem)).collect();
         for (source, problem) in behind {
             if let Some(problem) = problem {
-                if !self.holds_nothing(&source, problem, true)? {
+                if !self.is_empty_segment(&source, problem, true)? {
                     return Ok(false);
                 }
             } else if let Unlinked::Unreadable { failure, .. } = self.search_unlinked(&source) {
@@ -358,8 +370,8 @@ impl SegmentReader<'_> {
         Ok(true)
     }
 
-    /// Goes through all broken places in order, up to the first that is not damage: the place
-    /// where the log ends before its bytes do.
+    /// Classifies the invalid batches in log order. Returns the location of the first one that is
+    /// not proven durable, which is the start of the torn tail. Fails if history is lost before it.
     fn classify_parts(&self, plan: &mut RecoveryPlan) -> Result<Option<Location>, OpenError> {
         let start = plan.parts.last().map_or(0, |part| part.boundary().start.index);
         let count = plan.parts.len();
@@ -385,7 +397,7 @@ impl SegmentReader<'_> {
             let last = scanned.log_state.boundary.last.index;
             let (broken, proven) = match &scanned.stop {
                 Stop::Sealed => continue,
-                // Zeros at the very end are how every log ends; the floor is compared later.
+                // Zeros after the last batch are the normal end. `check_floor` runs later.
                 Stop::End | Stop::Limit => {
                     let proven = (sequence, scanned.end) < self.proof;
                     if is_last && !proven {
@@ -409,8 +421,9 @@ impl SegmentReader<'_> {
         Ok(None)
     }
 
-    /// Says what a cut has left behind, and has it wiped.
-    fn report_cut(&mut self, plan: &mut RecoveryPlan) -> Result<(), OpenError> {
+    /// Records the torn tail in the plan, and schedules the erasure of everything from its start
+    /// on.
+    fn plan_torn_tail(&mut self, plan: &mut RecoveryPlan) -> Result<(), OpenError> {
         let Some((sequence, offset)) = self.end else { return Ok(()) };
         if let Some(part) = plan.parts.last().filter(|part| part.source.sequence == sequence) {
             let source = part.source.clone();
@@ -420,14 +433,14 @@ impl SegmentReader<'_> {
             plan.torn = Some(TornTail { segment: sequence, offset, bytes, after });
             plan.zero_ranges.push(ZeroRange { source, from: offset, to });
         }
-        // One of the segments behind the cut may stay as the spare; it must be empty.
+        // The next segment can be kept as the spare, after it has been zeroed.
         let in_use = plan.parts.last().map_or(0, |part| part.source.sequence);
         let in_use = plan.successor.as_ref().map_or(in_use, |successor| successor.sequence);
         for head in std::mem::take(&mut self.behind) {
             let source = head.source;
             let is_next = source.sequence == in_use.saturating_add(1);
             let from = SEGMENT_HEADER_BYTES;
-            // One that cannot be read is made again instead.
+            // If it is unreadable, it is removed and recreated instead.
             if is_next
                 && head.problem.is_none()
                 && let Ok(to) = self.dirty_end(&source, from)
@@ -441,7 +454,7 @@ impl SegmentReader<'_> {
         Ok(())
     }
 
-    /// One past the last byte of a segment that is not zero.
+    /// The offset after the last nonzero byte of a segment, or `from` if only zeros follow.
     fn dirty_end(&mut self, source: &Source, from: u64) -> Result<u64, OpenError> {
         let mut end = from;
         let mut offset = from;
@@ -472,8 +485,8 @@ impl SegmentReader<'_> {
     }
 }
 
-/// The error for a broken place that was durable: what is lost is bounded by the next thing that
-/// names an index.
+/// The error for an invalid batch that was durable. The next intact batch header or link, if there
+/// is one, bounds the range of lost entries.
 fn loss_at(part: &Part, scanned: &Scan, broken: &Broken, next: Option<&Part>) -> OpenError {
     let after = scanned.log_state.boundary.last;
     let lost = match (&broken.beyond, next) {

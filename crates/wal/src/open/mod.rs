@@ -1,4 +1,21 @@
-//! Opening: puts in order what the plan asks for, and builds the log from what is left.
+//! Opens a log and recovers it after a crash.
+//!
+//! # Steps
+//!
+//! 1. Lock the directory, sync it and every segment, and drop the cached pages. Recovery then reads
+//!    only durable data, and not what a crashed process left in the page cache.
+//! 2. Examine the log without writing. `read_segments` reads the needed segments, and `classify`
+//!    separates corruption from a torn tail. The result is a [`RecoveryPlan`] or an error.
+//! 3. Apply the plan: rewrite reconstructed links, seals and padding, zero the torn tail, and
+//!    remove unneeded segments.
+//! 4. Build the [`Wal`] from the remaining segments.
+//!
+//! # Crash safety
+//!
+//! Lost history is detected in step 2, before any file is modified. Step 3 only restores original
+//! bytes, and erases data that is unneeded or not known to have been durable. The torn tail may be
+//! the only proof that a corrupt batch was durable, so the rewrites are synced before it is erased.
+//! After a crash during recovery, the next opening therefore recovers the same entries.
 
 pub(crate) mod classify;
 pub(crate) mod read_segments;
@@ -20,7 +37,7 @@ use crate::error::{CreateError, Damage, Failure, LostRange, OpenError};
 use crate::exchange::is_under_way;
 use crate::file_cache::FileCache;
 use crate::index::{Extents, Segment, Segments};
-use crate::inventory::{Inventory, settle_medium, take_inventory};
+use crate::inventory::{Inventory, sync_and_drop_cache, take_inventory};
 use crate::options::{LogId, Options};
 use crate::record::Boundary;
 use crate::segment::{segment_name, temporary_name, write_zeros};
@@ -28,38 +45,37 @@ use crate::source::Source;
 use crate::terms::TermRuns;
 use crate::wal::{LOCK_NAME, Wal, reading_view, remove_temporaries, take_lock};
 
-/// What opening a log found.
+/// The result of recovery when a log is opened.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Recovery {
     /// How the log ended.
     pub ending: LogEnd,
-    /// Entries of which only the payload is gone; reading them fails until they are repaired.
+    /// The entries whose payloads are corrupt. Reading them fails until they are repaired.
     pub lost: Vec<Position>,
-    /// Links, seals and padding that were rotten and could be made again, by segment and offset.
+    /// The segment and offset of each corrupt link, seal or padding that was reconstructed.
     pub mended: Vec<(u64, u64)>,
-    /// The segments that the log did not need any more, by sequence: they were removed.
+    /// The sequence numbers of the unneeded segments that were removed.
     pub removed: Vec<u64>,
-    /// How many batches were read; segments believed by their seals are not counted.
+    /// The number of batches read. Segments that were accepted by their seals are not counted.
     pub batches: u64,
-    /// How many entries stood in those batches.
+    /// The number of entries in those batches.
     pub entries: u64,
 }
 
 /// How a log ended.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum LogEnd {
-    /// It was closed: nothing was in flight, and everything up to here was durable.
+    /// The log was closed cleanly: no write was in flight, and all its data was durable.
     Closed,
-    /// It was not closed, but it ends with a whole batch.
+    /// The log was not closed, but ends with a complete batch.
     Whole,
-    /// Its last bytes are not whole, and nothing says that they ever were durable. They were
-    /// removed.
+    /// The log ended with an incomplete write that nothing proves durable. That write was erased.
     Torn(TornTail),
 }
 
 impl Wal {
-    /// Which log a directory holds, by the heads of its segments alone; `None` if none of them is
-    /// whole. Nobody may be using it.
+    /// Reads the ID of the log in a directory from its segment headers. Returns `None` if no header
+    /// is intact. The log must not be in use.
     pub fn identify(disk: Arc<dyn Disk>) -> Result<Option<LogId>, OpenError> {
         identify(&FileCache::new(disk), &mut CheckedReader::default())
     }
@@ -80,7 +96,8 @@ impl Wal {
         options: Options,
     ) -> Result<(Wal, Option<Recovery>), OpenError> {
         let unlisted = |error| Failure::new("list", disk.path(""), error);
-        // In this order, a segment that another process is creating is never taken for foreign.
+        // Listing the names first ensures that a segment that another process is creating is never
+        // mistaken for a foreign file.
         let foreign = foreign_name(&*disk).map_err(unlisted)?;
         if !Wal::exists(&*disk).map_err(unlisted)? {
             if let Some(name) = foreign {
@@ -100,11 +117,11 @@ impl Wal {
         Ok((wal, Some(recovery)))
     }
 
-    /// Opens an existing log; it never makes a new one.
+    /// Opens an existing log. It never creates one.
     ///
-    /// What a crash can leave behind is put in order: a torn end is removed, and everything that
-    /// is returned is durable. Damaged payloads are listed in [`Recovery::lost`], and the log
-    /// opens. Lost history is [`OpenError::Corrupt`], and nothing is touched.
+    /// Recovery erases a torn tail, and everything in the returned log is durable. Corrupt payloads
+    /// do not prevent opening, and are listed in [`Recovery::lost`]. Lost history fails with
+    /// [`OpenError::Corrupt`], and no file is modified.
     pub fn open(
         disk: Arc<dyn Disk>,
         options: Options,
@@ -124,13 +141,13 @@ impl Wal {
         let lock = Arc::new(lock);
         let mut reader = CheckedReader::default();
         if let Some(expected) = options.log_id {
-            refuse_other(&*disk, expected, &mut reader)?;
+            check_log_id(&*disk, expected, &mut reader)?;
         }
-        settle_medium(&*disk)?;
+        sync_and_drop_cache(&*disk)?;
         let examined = examine(&*disk, check, &mut reader)?.ok_or_else(no_log)?;
         let Examined { mut plan, segments, runs } = examined;
         plan.replace_spare(options.segment_bytes, disk.room().unwrap_or(0));
-        put_in_order(&*disk, &plan)?;
+        apply_recovery_plan(&*disk, &plan)?;
         remove_temporaries(&*disk)?;
         let (mut wal, recovery) = build(disk, options, lock, plan, segments)?;
         wal.runs = runs;
@@ -146,9 +163,9 @@ fn foreign_name(disk: &dyn Disk) -> io::Result<Option<String>> {
     Ok(names.find(|name| !expected.contains(&name.as_str())))
 }
 
-/// A log that is not the one which its owner knows is whole in itself, and says nothing of what
-/// that one promised.
-fn refuse_other(
+/// Rejects a log with an unexpected ID. Such a log can pass every integrity check, although it has
+/// none of the writes that the expected log acknowledged.
+fn check_log_id(
     disk: &dyn Disk,
     expected: LogId,
     reader: &mut CheckedReader,
@@ -161,13 +178,13 @@ fn refuse_other(
     }
 }
 
-/// What the newest whole segment header says.
+/// The log ID on which all intact segment headers agree.
 fn identify(disk: &dyn Disk, reader: &mut CheckedReader) -> Result<Option<LogId>, OpenError> {
     let inventory = take_inventory(disk, reader)?;
     Ok(inventory.map(|Inventory { log_id, .. }| log_id).filter(|log_id| *log_id != LogId::NONE))
 }
 
-/// A log that can be opened, before anything is put in order.
+/// A log that can be opened, before its recovery plan is applied.
 #[derive(Debug)]
 pub(crate) struct Examined {
     pub(crate) plan: RecoveryPlan,
@@ -184,11 +201,11 @@ impl Examined {
     }
 }
 
-/// Reads a directory and judges whether it can be opened, without touching it. `None` if there is
-/// no segment at all.
+/// Determines whether a log can be opened, without modifying it. Returns `None` if there is no
+/// segment.
 ///
-/// What could not be read at one moment and could at another is not judged at all: neither is it
-/// damage, nor may anything be wiped for it.
+/// If a read failed and a later read of the same bytes succeeded, the result is replaced with an
+/// I/O error. A transient failure must not be reported as corruption or cause data to be erased.
 pub(crate) fn examine(
     disk: &dyn Disk,
     check: OpenChecks<'_>,
@@ -216,12 +233,12 @@ fn examine_once(
     let Some(mut plan) = plan_recovery(disk, check, reader)? else { return Ok(None) };
     let segments = build_segments(&plan.parts);
     check_coverage(&segments, &plan)?;
-    forget_dead(&mut plan, &segments);
+    retain_live_losses(&mut plan, &segments);
     let runs = all_runs(&plan.parts).ok_or_else(|| contradiction(disk, &plan.parts))?;
     Ok(Some(Examined { plan, segments, runs }))
 }
 
-/// The reader's view of all parts.
+/// Builds the index through which readers find entries.
 fn build_segments(parts: &[Part]) -> Segments {
     let mut segments = Segments::default();
     for part in parts {
@@ -254,9 +271,9 @@ fn build_segments(parts: &[Part]) -> Segments {
     segments
 }
 
-/// Leaves of the lost entries those that still count in the segment where they stand: one that a
-/// later segment has cut, or that was dropped, is missed by nobody.
-fn forget_dead(plan: &mut RecoveryPlan, segments: &Segments) {
+/// Removes from `plan.lost` the entries that were dropped, or truncated by a later segment. Their
+/// payloads are never read again.
+fn retain_live_losses(plan: &mut RecoveryPlan, segments: &Segments) {
     let start = plan.parts.last().map_or(0, |part| part.boundary().start.index);
     plan.lost.retain(|(sequence, lost)| {
         let holder = segments.find(lost.index).map(|segment| segment.sequence);
@@ -264,7 +281,7 @@ fn forget_dead(plan: &mut RecoveryPlan, segments: &Segments) {
     });
 }
 
-/// Every entry that the log claims to hold must have a segment that holds it.
+/// Checks that every index between the start and the end of the log is in a segment.
 fn check_coverage(segments: &Segments, plan: &RecoveryPlan) -> Result<(), OpenError> {
     let (Some(oldest), Some(newest)) = (plan.parts.first(), plan.parts.last()) else {
         return Ok(());
@@ -280,7 +297,7 @@ fn check_coverage(segments: &Segments, plan: &RecoveryPlan) -> Result<(), OpenEr
     }
 }
 
-/// Parts that are whole, each in itself, and say different things about the same entries.
+/// The error for segments that are intact individually but disagree about the terms of entries.
 fn contradiction(disk: &dyn Disk, parts: &[Part]) -> OpenError {
     let lost = unknown_loss(Position::default());
     match parts.first() {
@@ -289,9 +306,8 @@ fn contradiction(disk: &dyn Disk, parts: &[Part]) -> OpenError {
     }
 }
 
-/// Writes what the plan asks for, and nothing else. Doing it twice, or half and then again,
-/// changes nothing.
-pub(crate) fn put_in_order(disk: &dyn Disk, plan: &RecoveryPlan) -> Result<(), OpenError> {
+/// Applies a recovery plan. This is idempotent, and can be repeated after an interruption.
+pub(crate) fn apply_recovery_plan(disk: &dyn Disk, plan: &RecoveryPlan) -> Result<(), OpenError> {
     // The torn tail is erased last, because it may be the evidence that these bytes were durable.
     for mend in &plan.rewrites {
         let source = &mend.source;
@@ -309,9 +325,11 @@ pub(crate) fn put_in_order(disk: &dyn Disk, plan: &RecoveryPlan) -> Result<(), O
     remove_all(disk, plan)
 }
 
-/// Removes the segments that the log does not need. Those before it may go in any order, for the
-/// log says itself where it begins. Those behind its end go from the last one down, each durably
-/// before the next: a hole before one that is still there would be a missing segment.
+/// Removes the segments that the log does not need.
+///
+/// Those before the start can be removed in any order, because the log records its first needed
+/// segment. Those after the end are removed from the highest number down, each durably before the
+/// next, because a gap left by a crash would look like a missing segment.
 fn remove_all(disk: &dyn Disk, plan: &RecoveryPlan) -> Result<(), OpenError> {
     let oldest = plan.parts.first().map_or(0, |part| part.source.sequence);
     let mut sequences = plan.remove.clone();
@@ -404,7 +422,7 @@ fn unused(disk: &FileCache, source: Source) -> Result<PreparedSegment, Failure> 
     Ok(PreparedSegment { sequence, file, path, capacity })
 }
 
-/// A segment that is going to be written: it stays open, so that no write waits for that.
+/// Opens a segment for writing and keeps it open, so that no write has to wait for an `open`.
 fn hold(disk: &FileCache, source: &Source) -> Result<Arc<dyn File>, Failure> {
     let held = disk.hold(&segment_name(source.sequence)).and_then(|file| {
         file.unshare()?;
@@ -413,8 +431,7 @@ fn hold(disk: &FileCache, source: &Source) -> Result<Arc<dyn File>, Failure> {
     held.map_err(|error| Failure::new("open", &source.path, error))
 }
 
-/// The terms of all entries, put together from what each part holds. `None` if they contradict
-/// each other.
+/// Combines the term runs of all segments. Returns `None` if they contradict each other.
 fn all_runs(parts: &[Part]) -> Option<TermRuns> {
     let mut runs = TermRuns::default();
     for part in parts {

@@ -1,8 +1,12 @@
-//! Reads the segments that make up a log, each only as far as it must be, and ties them together.
+//! Reads the segments of a log, and verifies that each one continues its predecessor.
 //!
-//! The newest segment comes first: only it knows which of the older ones are still needed. A
-//! rotten seal or link is made again here when what surrounds it repeats what it said. Nothing is
-//! written, and no broken place is judged: that is left to `classify`.
+//! The newest segment is read first, because it determines which older ones are still needed. An
+//! older segment is scanned in full unless the caller allows skipping it and the next link confirms
+//! its seal. A corrupt seal or link is reconstructed from the adjacent data, and accepted only if
+//! the CRC in the following batch header matches.
+//!
+//! This module does not write. It collects proof of durability, with which `classify` distinguishes
+//! corruption from a torn tail.
 
 use crate::batch::{BatchContext, Before, encode_control};
 use crate::checked_reader::CheckedReader;
@@ -17,37 +21,37 @@ use crate::search::search;
 use crate::segment::{SEGMENT_HEADER_BYTES, segment_name};
 use crate::source::Source;
 
-/// What the caller of `open` wants checked.
+/// The checks that [`Wal::open`](crate::Wal::open) performs.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct OpenChecks<'a> {
-    /// Every payload from this index on is verified before `open` returns. Sealed segments that
-    /// end below it are opened by header, link and seal alone.
+    /// Every payload from this index on is verified before `open` returns. For sealed segments that
+    /// end below it, only the header, link and seal are read.
     pub verify_from: u64,
-    /// An index that is known to have been durable in this log: a log that ends below it without
-    /// having been reset beyond it has lost history.
+    /// An index that is known to have been durable in this log. A log that ends below it has lost
+    /// history.
     pub floor: Option<u64>,
-    /// Sequences of segments that are read in full whatever they hold: reading them has failed
-    /// before.
+    /// The sequence numbers of segments in which a read has failed before. They are read in full,
+    /// regardless of `verify_from`.
     pub suspects: &'a [u64],
 }
 
 impl OpenChecks<'_> {
-    /// Whether a segment needs not be read, given the link behind it.
+    /// Whether the batches of a segment can be skipped, given the link of the next segment.
     pub(crate) fn can_skip(&self, sequence: u64, next: &WholeLink) -> bool {
         !self.suspects.contains(&sequence) && next.is_enough_for(self.verify_from)
     }
 }
 
-/// What is known of a segment that is part of the log.
+/// The result of reading a segment of the log.
 #[derive(Debug)]
 pub(crate) enum Content {
-    /// Read batch by batch.
+    /// Every batch was read.
     Scanned(Box<Scan>),
-    /// Believed by its seal, which the next segment's link confirms.
+    /// The batches were skipped, because the next segment's link confirms the seal.
     Sealed(Box<Sealed>),
 }
 
-/// A segment of which only the borders were read.
+/// A segment of which only the header, link and seal were read.
 #[derive(Debug)]
 pub(crate) struct Sealed {
     link: WholeLink,
@@ -64,7 +68,7 @@ pub(crate) struct Part {
     pub(crate) content: Content,
 }
 
-/// Bytes to be put over rotten ones that were made again from what surrounds them.
+/// Reconstructed bytes that recovery writes over a corrupt link, seal or padding.
 #[derive(Debug)]
 pub(crate) struct RewriteBytes {
     pub(crate) source: Source,
@@ -73,7 +77,7 @@ pub(crate) struct RewriteBytes {
 }
 
 impl Part {
-    /// The state of the log behind this segment.
+    /// The state of the log at the end of this segment.
     pub(crate) fn boundary(&self) -> Boundary {
         match &self.content {
             Content::Scanned(scan) => scan.log_state.boundary,
@@ -81,7 +85,8 @@ impl Part {
         }
     }
 
-    /// The link and the crc that the next segment begins with, if this one is sealed.
+    /// The link and the previous-batch CRC that the next segment must begin with, if this one is
+    /// sealed.
     fn next_link(&self) -> Option<(Link, u32)> {
         let boundary = self.boundary();
         let (seal_offset, seal_end, crc) = match &self.content {
@@ -96,7 +101,7 @@ impl Part {
         self.link().0.boundary
     }
 
-    /// The link and the crc of the predecessor that this segment begins with.
+    /// This segment's link, and the CRC that it stores for the predecessor's seal.
     fn link(&self) -> (Link, u32) {
         match &self.content {
             Content::Scanned(scan) => (scan.link, scan.link_previous_crc),
@@ -105,15 +110,15 @@ impl Part {
     }
 }
 
-/// A place in the log (sequence, offset), for comparing what proves with what is broken.
+/// A segment's sequence number and an offset in it. Locations compare in the order of writing.
 pub(crate) type Location = (u64, u64);
 
 /// Why the segments of a log could not all be read.
 #[derive(Debug)]
 pub(crate) enum ReadFailure {
     Fatal(OpenError),
-    /// The link of a segment in the middle is rotten. That is damage if anything proves that it
-    /// was durable, and then `error` says so.
+    /// The link of a segment before the newest is invalid. If it is proven durable, this is
+    /// corruption and `error` is reported. Otherwise the torn tail starts there.
     BrokenLink {
         sequence: u64,
         error: OpenError,
@@ -126,7 +131,7 @@ impl From<OpenError> for ReadFailure {
     }
 }
 
-/// Reads the segments of a log and collects what they prove.
+/// Reads the segments of a log and collects proof of durability.
 pub(crate) struct SegmentReader<'a> {
     disk: &'a dyn Disk,
     pub(crate) reader: &'a mut CheckedReader,
@@ -134,11 +139,11 @@ pub(crate) struct SegmentReader<'a> {
     pub(crate) log_id: LogId,
     pub(crate) heads: Vec<Head>,
     pub(crate) rewrites: Vec<RewriteBytes>,
-    /// Everything below this place is known to have been durable.
+    /// All data before this location is known to have been durable.
     pub(crate) proof: Location,
-    /// Where the log ends before its bytes do, once that is known.
+    /// The start of the torn tail, once it is known.
     pub(crate) end: Option<Location>,
-    /// The segments behind that end.
+    /// The segments after the one in which the torn tail starts.
     pub(crate) behind: Vec<Head>,
 }
 
@@ -156,7 +161,7 @@ pub(crate) fn loss_up_to(after: Position, last: Position) -> LostRange {
 }
 
 impl<'a> SegmentReader<'a> {
-    /// Reads the heads of all segments; `None` if there is no segment at all.
+    /// Reads the header and link of every segment. Returns `None` if there is no segment.
     pub(crate) fn begin(
         disk: &'a dyn Disk,
         check: OpenChecks<'a>,
@@ -178,7 +183,8 @@ impl<'a> SegmentReader<'a> {
         }))
     }
 
-    /// Ends the log at a torn place: nothing from there on counts, in later segments neither.
+    /// Makes the log end at a torn write. Later reads ignore everything from `end` on, including
+    /// later segments.
     pub(crate) fn cut_at(&mut self, end: Location) {
         let (sequence, offset) = end;
         self.end = Some(end);
@@ -207,7 +213,8 @@ impl<'a> SegmentReader<'a> {
         }
     }
 
-    /// All segments that the log still needs, oldest first; `tail` are the newest of them.
+    /// Reads all segments that the log still needs, oldest first. `tail` contains the newest ones,
+    /// which have already been read.
     pub(crate) fn read(&mut self, tail: Vec<Part>) -> Result<Vec<Part>, ReadFailure> {
         let (Some(oldest), Some(newest)) = (tail.first(), tail.last()) else {
             return Err(self.no_link().into());
@@ -228,8 +235,8 @@ impl<'a> SegmentReader<'a> {
         Ok(parts)
     }
 
-    /// The newest segments that hold batches. Usually that is one; it is more if the newest link
-    /// is rotten and could be made again from the seal before it.
+    /// Reads the newest segment with an intact link, and any later segments whose corrupt links can
+    /// be reconstructed from the preceding seal.
     pub(crate) fn read_tail(&mut self) -> Result<Vec<Part>, OpenError> {
         let oldest = loop {
             let newest = self.heads.iter_mut().rev().find(|head| head.link.is_some());
@@ -241,20 +248,20 @@ impl<'a> SegmentReader<'a> {
             }
             self.forget_link(part.source.sequence);
         };
-        let mut next = self.hidden_successor(&oldest);
+        let mut next = self.successor_with_rebuilt_link(&oldest);
         let mut tail = vec![oldest];
         while let Some((source, begin)) = next {
             let part = self.scan_part(source, begin)?;
-            next = self.hidden_successor(&part);
+            next = self.successor_with_rebuilt_link(&part);
             tail.push(part);
         }
         Ok(tail)
     }
 
-    /// Whether the very batch that holds the link was torn, so that the segment is still unused.
+    /// Whether the batch that contains the link is torn, so that the segment counts as unused.
     ///
-    /// The floor has no say here: what it promises is in the segment before, which is read again
-    /// as the last one, or nowhere.
+    /// The floor is not consulted. It covers entries, and a link has none. The previous segment is
+    /// then read as the last one, and the floor is checked against that.
     fn is_torn_at_link(&self, part: &Part) -> Result<bool, OpenError> {
         let Content::Scanned(scanned) = &part.content else { return Ok(false) };
         let first = scanned.damaged.first();
@@ -270,7 +277,9 @@ impl<'a> SegmentReader<'a> {
         }
     }
 
-    /// Whether anything says that the bytes at a place were durable.
+    /// Whether a later synced batch or the floor proves that the batch at this location was
+    /// durable. `last_before` is the last index before the batch, and `start` is the log's start
+    /// index.
     pub(crate) fn is_proven(
         &self,
         sequence: u64,
@@ -294,15 +303,15 @@ impl<'a> SegmentReader<'a> {
         Ok(Part { source, content: Content::Scanned(Box::new(scanned)) })
     }
 
-    /// No segment has a whole link: not one entry can be placed.
+    /// The error for a log in which no segment has an intact link, so that its state is unknown.
     fn no_link(&mut self) -> OpenError {
         let Some(oldest) = self.heads.first() else {
             return OpenError::NoLog { path: self.disk.path("") };
         };
         let loss = unknown_loss(Position::default());
         let (source, problem) = (oldest.source.clone(), oldest.problem);
-        // The first segment of a log is made with its link. A later one without is the spare of
-        // another that is not there, unless batches say that it was written to.
+        // The first segment of a log is created with its link. A later segment without a link and
+        // without batches is a spare, so the segment before it is missing.
         let may_be_a_spare = problem.is_none() && source.sequence > 1;
         if may_be_a_spare && search(&source, self.reader, SEGMENT_HEADER_BYTES).beyond.is_none() {
             return self.missing(source.sequence.saturating_sub(1), loss);
@@ -310,8 +319,8 @@ impl<'a> SegmentReader<'a> {
         corrupt(&source, SEGMENT_HEADER_BYTES, problem.unwrap_or(Damage::Link), loss)
     }
 
-    /// The segment behind a sealed one whose link is rotten under a batch that continues it.
-    fn hidden_successor(&mut self, part: &Part) -> Option<(Source, Begin)> {
+    /// The successor of a sealed segment, if its link is corrupt and can be reconstructed.
+    fn successor_with_rebuilt_link(&mut self, part: &Part) -> Option<(Source, Begin)> {
         let (link, crc) = part.next_link()?;
         let next = self.head(part.source.sequence.saturating_add(1))?;
         if next.problem.is_some() || next.link.is_some() {
@@ -322,7 +331,7 @@ impl<'a> SegmentReader<'a> {
         Some((source, begin))
     }
 
-    /// Makes a rotten link again, if the batch behind it says that this is the one.
+    /// Reconstructs a corrupt link. The result is accepted only if the next batch stores its CRC.
     fn rebuild_link(&mut self, source: &Source, link: Link, previous_crc: u32) -> Option<Begin> {
         let mut bytes = Vec::new();
         let crc = encode_link(&source.seed, link, previous_crc, Before::Synced, &mut bytes);
@@ -340,14 +349,14 @@ impl<'a> SegmentReader<'a> {
         Some(Begin::Given { link, end, crc, previous_crc })
     }
 
-    /// One segment before the tail of a log that begins after `start`.
+    /// Reads one segment before the tail. `start` is the position before the log's first entry.
     fn read_part(
         &mut self,
         sequence: u64,
         start: Position,
         previous: Option<&Part>,
     ) -> Result<Part, ReadFailure> {
-        // What was dropped is not missed.
+        // Dropped entries are not reported as lost.
         let after = previous.map_or(start, |part| part.boundary().last.max(start));
         let next = self.head(sequence.saturating_add(1)).and_then(|head| head.link);
         let loss =
@@ -388,8 +397,8 @@ impl<'a> SegmentReader<'a> {
         OpenError::Corrupt { segment, sequence, offset: 0, damage: Damage::Missing, lost }
     }
 
-    /// The seal of a segment, if it is whole, the next link confirms it, and nothing in the
-    /// segment has to be verified.
+    /// Reads the seal of a segment whose batches can be skipped. Returns `None` unless the seal is
+    /// intact, lists its terms, and matches the next link.
     fn read_matching_seal(
         &mut self,
         source: &Source,
@@ -415,7 +424,7 @@ fn next_sequence(sequence: u64) -> u64 {
     sequence.saturating_add(1)
 }
 
-/// Makes a rotten seal again if the next segment's link names exactly that one.
+/// Reconstructs a corrupt seal. The result is accepted only if the next link stores its CRC.
 fn rebuild_seal(source: &Source, scanned: &mut Scan, next: &WholeLink) -> Option<RewriteBytes> {
     let offset = scanned.end;
     if scanned.seal_offset.is_some() || offset != next.link.seal_offset || next.is_reset {
@@ -424,8 +433,8 @@ fn rebuild_seal(source: &Source, scanned: &mut Scan, next: &WholeLink) -> Option
     let next_index = scanned.log_state.boundary.last.index.saturating_add(1);
     let seal = Row::Seal(scanned.log_state.seal());
     let previous_crc = scanned.last_crc;
-    // A seal that went out in one write with the link of its segment does not claim that the link
-    // was synced. The next link repeats the crc, and so tells which of the two it was.
+    // A seal that was written together with its segment's link lacks the synced flag. Both variants
+    // are tried, and the CRC in the next link identifies the original.
     let (bytes, crc) = [Before::Synced, Before::Unsynced].into_iter().find_map(|before| {
         let mut bytes = Vec::new();
         let context = BatchContext { seed: &source.seed, offset, previous_crc, before };
@@ -439,8 +448,8 @@ fn rebuild_seal(source: &Source, scanned: &mut Scan, next: &WholeLink) -> Option
     Some(RewriteBytes { source: source.clone(), offset, bytes })
 }
 
-/// A link must continue exactly what the segment before ends with. A segment before that is not
-/// sealed is a broken place in its own right, and is judged as such.
+/// Checks that a link matches the seal of the previous segment. A missing seal is not reported
+/// here, because `classify` decides whether it is corruption or a torn tail.
 fn check_chain(previous: Option<&Part>, part: &Part) -> Result<(), OpenError> {
     match previous.and_then(Part::next_link) {
         Some(expected) if part.link() != expected => {

@@ -1,14 +1,49 @@
-//! Making a log with lost history open again, without the part that cannot be accounted for.
+//! Salvage: makes a log with lost history open again by discarding the part that cannot be
+//! verified.
 //!
-//! A salvaged log lacks acknowledged entries, including readable ones after the damage. A program
-//! without another copy of the data should [extract](crate::extract) them first. If the log belongs
-//! to a Raft server, that server must not vote under its old identity afterwards.
+//! A log has *lost history* if a segment, a link, a batch header or a batch directory was durable
+//! and is now corrupt or missing. Opening such a log fails with [`OpenError::Corrupt`].
 //!
-//! Nothing is thrown away, and no segment is written to. What is to come out is worked out on an
-//! overlay. Each segment that would change is made anew under a temporary name; then all of them
-//! change places with the old ones at once, in an [`Exchange`], and the old ones stay under names
-//! that no log looks at. Until the exchange is written down the log is as it was. From then on it
-//! does not open before the exchange is finished, which running the salvage again does.
+//! # What is discarded, and why
+//!
+//! A log is a gapless sequence of entries, so a salvage can keep only one side of the damage.
+//!
+//! - **Normally it keeps the older side.** It discards everything from the first corrupt location
+//!   on, including intact batches and segments. Their entries would follow a gap, and the lost
+//!   records may have included truncations or metadata on which they depend.
+//! - **If the oldest segment file is missing or unusable as a whole, it keeps the newer side,**
+//!   because no older side exists. The log then starts at the oldest segment from which consecutive
+//!   segments with intact links lead to the newest one. All earlier entries are dropped like a
+//!   compacted prefix.
+//! - **A corrupt payload alone causes nothing to be discarded.** The entry keeps its index and
+//!   term, and can still be repaired. A torn tail is erased, as it is when the log is opened.
+//!
+//! `truncate` has the exact rules, and `report` lists the readable entries that they discard.
+//!
+//! # Consequences for the caller
+//!
+//! A salvaged log lacks acknowledged entries. Discarding the newer side also reverts the other
+//! records there: the metadata returns to an earlier version, and truncated entries can reappear.
+//! The log does not record that it was salvaged. A program without another copy of the data should
+//! [extract](crate::extract) the entries first. If the log belongs to a Raft server, that server
+//! may have forgotten entries and votes, and must not vote under its old identity afterwards.
+//!
+//! # Steps
+//!
+//! 1. Apply the rules to an in-memory `overlay` of the directory. The result is the *draft*.
+//! 2. Write each segment that the draft changed or added to a temporary file, and sync it.
+//! 3. Verify that the log opens with these files and matches the draft.
+//! 4. Commit an [`Exchange`], the durable list of the renames in step 5.
+//! 5. Rename the changed and discarded segments to `*.lost.N`, which the log ignores. Then move the
+//!    new files into place, and remove the list.
+//!
+//! # Crash safety
+//!
+//! A salvage never modifies or deletes an existing segment, so all discarded bytes remain in the
+//! `*.lost.N` files. Step 4 is the commit point. A crash before it leaves the original log and some
+//! temporary files. After it, the log does not open until another salvage has completed step 5. If
+//! a new file has become corrupt by then, that salvage restores the original names and starts again
+//! from step 1.
 
 mod overlay;
 mod report;
@@ -24,40 +59,40 @@ use crate::entry::Position;
 use crate::error::{Damage, Failure, IndexRange, OpenError};
 use crate::exchange::{Exchange, prepared_name};
 use crate::inspect::Inspector;
-use crate::inventory::settle_medium;
+use crate::inventory::sync_and_drop_cache;
 use crate::open::read_segments::OpenChecks;
-use crate::open::{Examined, examine, put_in_order};
+use crate::open::{Examined, apply_recovery_plan, examine};
 use crate::salvage::overlay::OverlayDisk;
 use crate::salvage::report::ReadableEntries;
 use crate::salvage::truncate::Truncator;
 use crate::segment::parse_segment_name;
 
-/// What was given up.
+/// The result of a salvage.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Salvage {
-    /// The position before the first entry that is left.
+    /// The position before the first remaining entry.
     pub start: Position,
-    /// The last entry that is left.
+    /// The last remaining entry.
     pub last: Position,
-    /// The files that were put aside.
+    /// The paths of the `*.lost.N` files, which preserve the replaced and discarded segments.
     pub aside: Vec<String>,
 }
 
-/// What salvaging a log would come to. The `Display` text is a summary for an operator.
+/// The predicted result of a salvage. The `Display` text is a summary for an operator.
 #[derive(Debug)]
 pub struct Plan {
-    /// Why the log does not open: where history was lost, and which entries with it.
+    /// The error that prevents opening, with the location of the damage and the lost entries.
     pub damage: OpenError,
-    /// The position before the first entry that would be left.
+    /// The position before the first entry that would remain.
     pub start: Position,
-    /// The last entry that would be left.
+    /// The last entry that would remain.
     pub last: Position,
-    /// Entries that can still be read and would be given up all the same, since they stand behind
-    /// something that is lost: the first and the last of each row of them. Those that the log
-    /// itself has cut or dropped are not among them. [`Inspector::extract`] reads them, but only
-    /// before the salvage.
+    /// The readable entries that would be discarded because damage separates them from the
+    /// remaining log, as the first and last position of each range. Entries that the log itself has
+    /// truncated or dropped are not listed. [`Inspector::extract`] can read the listed entries, but
+    /// only before the salvage.
     pub given_up: Vec<(Position, Position)>,
-    /// A salvage was interrupted when it could not go back any more, and is to be finished.
+    /// Whether an earlier salvage was interrupted after its commit point and must be completed.
     pub is_begun: bool,
 }
 
@@ -79,7 +114,7 @@ impl fmt::Display for Plan {
     }
 }
 
-/// A salvage that was worked out, and nothing of it done.
+/// The salvaged log on an in-memory overlay, before any file is changed.
 #[derive(Debug)]
 struct Draft {
     disk: Arc<OverlayDisk>,
@@ -87,22 +122,23 @@ struct Draft {
 }
 
 impl Inspector {
-    /// Gives up what has to be given up so that the log opens: from the first damaged place on, or,
-    /// where the beginning is missing, up to the first segment that is whole.
+    /// Makes a log with lost history open again. Discards everything from the first corrupt
+    /// location on or, if the beginning of the log is missing, everything before the intact
+    /// segments at its end.
     ///
     /// **This also discards intact entries**: one corrupt batch header costs all entries after it.
     /// [`plan_salvage`](Inspector::plan_salvage) lists them. If the log is the only copy of its
     /// data, save them with [`extract`](Inspector::extract) first.
     ///
-    /// A log that opens anyway is left alone. Fails with the error of opening if nothing can be
-    /// saved. If it fails or is interrupted, in whatever way, nothing is lost: the log is as it
-    /// was, or does not open before it was salvaged again, which comes to the same result.
+    /// A log that already opens is not modified. If no part of the log can be kept, this fails with
+    /// the error that prevents opening. A failure or a crash loses no further data: the log is
+    /// either unchanged, or does not open until a second salvage has reached the same result.
     pub fn salvage(&self) -> Result<Salvage, OpenError> {
         self.salvage_if(|_| Ok(()))
     }
 
-    /// Does what a plan says. Fails before anything is done if something else would come out,
-    /// because the medium does not read as it did.
+    /// Salvages the log according to `plan`. Fails without discarding anything if the remaining log
+    /// would start or end elsewhere, because the disk now returns different data.
     ///
     /// This discards the readable entries in [`Plan::given_up`]. To keep them, call
     /// [`extract`](Inspector::extract) first.
@@ -115,8 +151,8 @@ impl Inspector {
         })
     }
 
-    /// What [`salvage`](Inspector::salvage) would leave and give up, without doing it; `None` if
-    /// the log opens anyway. Fails as salvaging would.
+    /// Computes what [`salvage`](Inspector::salvage) would keep and discard, without modifying the
+    /// log. Returns `None` if the log already opens, and fails if no part of it can be kept.
     pub fn plan_salvage(&self) -> Result<Option<Plan>, OpenError> {
         let exchange = Exchange::read(&*self.disk)?;
         let original = self.original()?;
@@ -136,7 +172,7 @@ impl Inspector {
             None => self.draft()?.left,
         };
         let (start, last) = left.ends();
-        let damage = without_what_is_left(damage, last);
+        let damage = exclude_kept_entries(damage, last);
         let mut entries = ReadableEntries::default();
         self.dump(|item| entries.note(&item))?;
         let given_up = entries.without(start, last, &left.runs);
@@ -144,7 +180,8 @@ impl Inspector {
         Ok(Some(Plan { damage, start, last, given_up, is_begun }))
     }
 
-    /// The log as it was before a salvage that was interrupted; usually the log itself.
+    /// The directory as it was before an interrupted salvage, or the directory itself if there is
+    /// none. The renames are undone on an overlay only.
     pub(crate) fn original(&self) -> Result<Arc<dyn Disk>, OpenError> {
         let Some(exchange) = Exchange::read(&*self.disk)? else {
             return Ok(Arc::clone(&self.disk));
@@ -158,16 +195,18 @@ impl Inspector {
         OverlayDisk::over(disk).map_err(|error| Failure::new("list", self.disk.path(""), error))
     }
 
-    /// Works out what a salvage comes to.
+    /// Computes the salvaged log on an overlay.
     fn draft(&self) -> Result<Draft, OpenError> {
         let disk = self.overlay(self.original()?)?;
         let left = Truncator::on(Arc::clone(&disk)).run()?;
-        // What is left shall be in order, and what that takes away is given up like the rest.
-        put_in_order(&*disk, &left.plan)?;
+        // Recovery also runs on the overlay, so that a torn tail or a segment that it removes is
+        // preserved in a `*.lost.N` file too.
+        apply_recovery_plan(&*disk, &left.plan)?;
         Ok(Draft { disk, left })
     }
 
-    /// The log as it will be behind an exchange; `None` if what was made for it has rotted since.
+    /// Examines, on an overlay, the log that completing `exchange` would produce. Returns `None` if
+    /// that log is corrupt, which means that a prepared file is damaged.
     fn after(&self, exchange: &Exchange) -> Result<Option<Examined>, OpenError> {
         let disk = self.overlay(Arc::clone(&self.disk))?;
         exchange.finish(&*disk)?;
@@ -177,25 +216,29 @@ impl Inspector {
         }
     }
 
+    /// Runs or resumes a salvage. `approve` receives the start and the last position of the
+    /// resulting log, and can cancel the salvage by returning an error.
     fn salvage_if(
         &self,
-        agree: impl Fn((Position, Position)) -> Result<(), OpenError>,
+        approve: impl Fn((Position, Position)) -> Result<(), OpenError>,
     ) -> Result<Salvage, OpenError> {
-        settle_medium(&*self.disk)?;
+        sync_and_drop_cache(&*self.disk)?;
         if let Some(exchange) = Exchange::read(&*self.disk)? {
-            // Its name is durable by now: the medium was settled.
+            // The directory was just synced, so the exchange is durably committed even if the
+            // previous process crashed before its own sync.
             if let Some(left) = self.after(&exchange)? {
                 let ends = left.ends();
-                agree(ends)?;
-                return self.change_places(&exchange, ends);
+                approve(ends)?;
+                return self.finish_exchange(&exchange, ends);
             }
-            // All that it was made of is still there.
+            // A prepared file is corrupt. The original segments still exist, so the salvage can
+            // start again from them.
             exchange.undo(&*self.disk)?;
         }
         match examine(&*self.disk, self.check(), &mut CheckedReader::default()) {
             Ok(Some(examined)) => {
                 let (start, last) = examined.ends();
-                agree((start, last))?;
+                approve((start, last))?;
                 return Ok(Salvage { start, last, aside: Vec::new() });
             }
             Ok(None) => return Err(OpenError::NoLog { path: self.disk.path("") }),
@@ -204,29 +247,29 @@ impl Inspector {
         }
         let draft = self.draft()?;
         let ends = draft.left.ends();
-        agree(ends)?;
+        approve(ends)?;
         self.remove_prepared()?;
         let exchange = self.prepare(&draft).inspect_err(|_| {
-            // Of no use to anybody; what stays is removed by whoever comes next.
+            // This cleanup is best effort: the next salvage removes any remaining files.
             let _ = self.remove_prepared();
         })?;
-        // From here on there is no way back, only forward.
+        // This is the commit point. The log does not open until the exchange has ended.
         Exchange::commit(&*self.disk)?;
-        self.change_places(&exchange, ends)
+        self.finish_exchange(&exchange, ends)
     }
 
-    /// Makes every new file, durably and under its temporary name, and sees whether the log opens
-    /// with them.
+    /// Durably writes the new segments under temporary names, verifies that the log opens with
+    /// them, and writes the exchange without committing it.
     fn prepare(&self, draft: &Draft) -> Result<Exchange, OpenError> {
         let disk = &*self.disk;
         let names = disk.list().map_err(|error| Failure::new("list", disk.path(""), error))?;
         let kept = draft.list()?;
         let changed = draft.disk.changed();
-        let is_given_up = |name: &&String| {
+        let is_set_aside = |name: &&String| {
             parse_segment_name(name).is_some() && (!kept.contains(*name) || changed.contains(*name))
         };
         let mut exchange = Exchange::default();
-        for name in names.iter().filter(is_given_up) {
+        for name in names.iter().filter(is_set_aside) {
             exchange.put_aside(name, &names);
         }
         for name in &changed {
@@ -238,13 +281,13 @@ impl Inspector {
         }
         uninterrupted(|| disk.sync())
             .map_err(|error| Failure::new("sync directory", disk.path(""), error))?;
-        // An entry that could be read when the draft was made, and could not be copied, would be
-        // lost for good.
+        // `copy` writes zeros for unreadable sectors. Without this check, a sector that has failed
+        // since the draft was computed would silently cost additional entries.
         let made = self.after(&exchange)?;
-        let is_as_meant = made.is_some_and(|made| {
+        let matches_draft = made.is_some_and(|made| {
             made.ends() == draft.left.ends() && made.plan.lost == draft.left.plan.lost
         });
-        if !is_as_meant {
+        if !matches_draft {
             return Err(
                 self.changed("the salvaged files failed verification after they were written")
             );
@@ -253,8 +296,8 @@ impl Inspector {
         Ok(exchange)
     }
 
-    /// Carries out an exchange that counts.
-    fn change_places(
+    /// Performs the renames of a committed exchange.
+    fn finish_exchange(
         &self,
         exchange: &Exchange,
         (start, last): (Position, Position),
@@ -264,11 +307,11 @@ impl Inspector {
         Ok(Salvage { start, last, aside })
     }
 
-    /// Removes what a salvage has made that was interrupted before the exchange.
+    /// Removes the temporary files of a salvage that did not reach its commit point.
     fn remove_prepared(&self) -> Result<(), Failure> {
         let disk = &self.disk;
         let names = disk.list().map_err(|error| Failure::new("list", disk.path(""), error))?;
-        for name in names.iter().filter(|name| Exchange::has_prepared(name)) {
+        for name in names.iter().filter(|name| Exchange::is_prepared_name(name)) {
             disk.remove(name).map_err(|error| Failure::new("remove", disk.path(name), error))?;
         }
         Ok(())
@@ -287,8 +330,9 @@ impl Draft {
     }
 }
 
-/// Of a segment that was cut short, what stands before the cut is not lost.
-fn without_what_is_left(damage: OpenError, last: Position) -> OpenError {
+/// Narrows the loss that is reported for a segment file that is too short. Opening reports the
+/// whole segment as lost, but the salvage keeps its entries through `last`.
+fn exclude_kept_entries(damage: OpenError, last: Position) -> OpenError {
     match damage {
         OpenError::Corrupt { segment, sequence, offset, damage: Damage::Length, mut lost } => {
             lost.after = lost.after.max(last);

@@ -1,5 +1,7 @@
-//! A disk that keeps every change in memory, over one that is only read: whatever is to be done to
-//! a log can be tried on it first, to tell exactly what would come of it.
+//! A copy-on-write [`Disk`] that keeps all changes in memory and only reads the underlying disk.
+//!
+//! A salvage runs the ordinary recovery code on an overlay to compute its exact result before it
+//! changes any file.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -9,25 +11,25 @@ use crate::backup::read_or_zeros;
 use crate::disk::{Disk, File, Lock};
 use crate::sync::locked;
 
-/// The unit in which changes are kept. Zeros take no memory.
+/// The granularity of copy-on-write. A page that is overwritten with zeros needs no buffer.
 const PAGE_BYTES: u64 = 4096;
 
-/// A directory with changes that nobody else sees.
+/// A directory whose changes exist only in memory.
 #[derive(Debug)]
 pub(crate) struct OverlayDisk {
     base: Arc<dyn Disk>,
     names: Mutex<BTreeMap<String, Name>>,
 }
 
-/// What a name stands for.
+/// The file that a name refers to.
 #[derive(Clone, Debug)]
 enum Name {
-    /// A file of the disk below, under the name that it has there, as long as nobody opened it.
+    /// A file that has not been opened yet, identified by its name on the underlying disk.
     Untouched(String),
     Opened(Arc<OverlayFileState>),
 }
 
-/// A file and what was written to it.
+/// The underlying file, if there is one, and the changes to it.
 #[derive(Debug)]
 struct OverlayFileState {
     base: Option<Box<dyn File>>,
@@ -37,19 +39,19 @@ struct OverlayFileState {
 #[derive(Debug)]
 struct Changes {
     length: u64,
-    /// By page number; `None` is a page of zeros.
+    /// The modified pages by page number. `None` is a page of zeros.
     pages: BTreeMap<u64, Option<Vec<u8>>>,
 }
 
 impl OverlayDisk {
-    /// An overlay without changes.
+    /// Creates an overlay without changes.
     pub(crate) fn over(base: Arc<dyn Disk>) -> io::Result<Arc<OverlayDisk>> {
         let names = base.list()?.into_iter().map(|name| (name.clone(), Name::Untouched(name)));
         let names = Mutex::new(names.collect());
         Ok(Arc::new(OverlayDisk { base, names }))
     }
 
-    /// The names of files that were made or written to here.
+    /// The names of the files that were created or written on the overlay.
     pub(crate) fn changed(&self) -> Vec<String> {
         let names = locked(&self.names);
         let is_changed = |name: &Name| match name {
@@ -117,7 +119,7 @@ impl Disk for OverlayDisk {
         Ok(())
     }
 
-    /// An overlay has one owner, who holds the lock of the disk below.
+    /// Needs no lock: the overlay's only user already holds the lock of the underlying disk.
     fn lock(&self, _: &str) -> io::Result<Lock> {
         Ok(Lock::new(()))
     }
@@ -140,21 +142,21 @@ struct OverlayFile {
     state: Arc<OverlayFileState>,
 }
 
-/// The page that an offset is in, and where in it.
-fn place(offset: u64) -> (u64, usize) {
+/// The number of the page that contains `offset`, and the offset within that page.
+fn page_and_offset(offset: u64) -> (u64, usize) {
     let within = usize::try_from(offset % PAGE_BYTES).unwrap_or_default();
     (offset / PAGE_BYTES, within)
 }
 
-/// As much of a buffer as lies within one page from `within` on.
+/// Limits `length` to the rest of a page from the offset `within`.
 fn in_page(length: usize, within: usize) -> usize {
     let page = usize::try_from(PAGE_BYTES).unwrap_or(usize::MAX);
     length.min(page.saturating_sub(within))
 }
 
 impl OverlayFile {
-    /// A whole page as it was before a write to a part of it. What cannot be read of it is zeros,
-    /// as it is in a copy: it may be the very part that is written.
+    /// Reads a page before a part of it is overwritten. Unreadable sectors become zeros, as in a
+    /// backup, because the write may be about to replace exactly those sectors.
     fn page(&self, changes: &Changes, number: u64) -> io::Result<Vec<u8>> {
         let mut page = vec![0; usize::try_from(PAGE_BYTES).unwrap_or_default()];
         match (changes.pages.get(&number), &self.state.base) {
@@ -178,9 +180,9 @@ impl File for OverlayFile {
         let changes = locked(&self.state.changes);
         let left = changes.length.saturating_sub(offset);
         let length = usize::try_from(left).unwrap_or(usize::MAX).min(buffer.len());
-        let (number, within) = place(offset);
+        let (number, within) = page_and_offset(offset);
         if let (Some(base), false) = (&self.state.base, changes.pages.contains_key(&number)) {
-            // From the disk below in one piece, up to the next page that was changed.
+            // One read of the underlying file covers everything up to the next modified page.
             let next = changes.pages.range(number..).next().map(|(next, _)| *next);
             let until = next.map_or(u64::MAX, |next| next.saturating_mul(PAGE_BYTES));
             let reach = until.saturating_sub(offset).min(length as u64);
@@ -202,7 +204,7 @@ impl File for OverlayFile {
 
     fn write_at(&self, buffer: &[u8], offset: u64) -> io::Result<usize> {
         let mut changes = locked(&self.state.changes);
-        let (number, within) = place(offset);
+        let (number, within) = page_and_offset(offset);
         let length = in_page(buffer.len(), within);
         let bytes = buffer.get(..length).unwrap_or_default();
         let is_whole = length as u64 == PAGE_BYTES;
@@ -231,7 +233,7 @@ impl File for OverlayFile {
         Ok(locked(&self.state.changes).length)
     }
 
-    /// No file of a log is ever cut or extended.
+    /// Unsupported, because the log never resizes a file.
     fn set_len(&self, _: u64) -> io::Result<()> {
         Err(io::ErrorKind::Unsupported.into())
     }

@@ -1,4 +1,5 @@
-//! Which of the entries that can still be read a salvage would give up.
+//! Determines which readable entries a salvage would discard, so that an operator can save them
+//! first.
 
 use std::ops::ControlFlow;
 
@@ -6,10 +7,10 @@ use crate::dump::{Item, Payload, Record};
 use crate::entry::Position;
 use crate::terms::TermRuns;
 
-/// The entries of a log that can be read and that the log itself has neither cut nor dropped, as
-/// far as what is left of it tells.
+/// The entries with an intact payload that, according to the readable records, the log has neither
+/// truncated nor dropped.
 ///
-/// Invariant: rows ascend, do not overlap, and hold one term each.
+/// Invariant: the ranges in `rows` ascend, do not overlap, and have one term each.
 #[derive(Debug, Default)]
 pub(crate) struct ReadableEntries {
     rows: Vec<EntryRange>,
@@ -17,7 +18,7 @@ pub(crate) struct ReadableEntries {
     dropped: u64,
 }
 
-/// Entries without a gap, of one term.
+/// Consecutive entries of one term.
 #[derive(Clone, Copy, Debug)]
 struct EntryRange {
     first: u64,
@@ -26,13 +27,15 @@ struct EntryRange {
 }
 
 impl ReadableEntries {
-    /// Takes in what a dump shows, in the order in which it was written.
+    /// Processes one item of a dump. Items must arrive in the order of writing.
     pub(crate) fn note(&mut self, item: &Item) -> ControlFlow<()> {
         match item {
-            // A batch goes on where the log ended when it was written: if that is not behind
-            // everything before it, it was cut, whether or not the record of that is still there.
+            // A batch continues from the end of the log at the time of writing. Earlier entries at
+            // or above its first index were therefore truncated, even if that record is lost.
             Item::Batch { first_index, .. }
-            | Item::Broken { first_index: Some(first_index), .. } => self.cut_from(*first_index),
+            | Item::Broken { first_index: Some(first_index), .. } => {
+                self.truncate_from(*first_index);
+            }
             Item::Record(Record::Entry { position, payload: Payload::Whole(_), .. }) => {
                 self.add(*position);
             }
@@ -48,7 +51,7 @@ impl ReadableEntries {
         ControlFlow::Continue(())
     }
 
-    fn cut_from(&mut self, index: u64) {
+    fn truncate_from(&mut self, index: u64) {
         self.rows.retain(|row| row.first < index);
         if let Some(newest) = self.rows.last_mut() {
             newest.last = newest.last.min(index.saturating_sub(1));
@@ -65,8 +68,9 @@ impl ReadableEntries {
         }
     }
 
-    /// All but those that a log holds which begins after `start` and ends with `last`: the first
-    /// and the last of each row.
+    /// The readable entries that are not in the salvaged log, as the first and last position of
+    /// each range. That log starts after `start`, ends at `last`, and has the terms in `runs`. An
+    /// entry counts as kept only if both its index and its term match.
     pub(crate) fn without(
         &self,
         start: Position,
@@ -101,7 +105,7 @@ impl ReadableEntries {
     }
 }
 
-/// Adds a row, if there is anything in it, to the one that it continues.
+/// Appends a range unless it is empty, and merges it with the previous one if they are adjacent.
 fn join(rows: &mut Vec<(Position, Position)>, row: EntryRange) {
     if row.first > row.last {
         return;

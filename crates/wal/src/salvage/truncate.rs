@@ -1,5 +1,23 @@
-//! Truncates what cannot be accounted for, on an overlay: damage by damage, until what is left
-//! opens.
+//! The rules that decide what a salvage discards.
+//!
+//! The [`Truncator`] works in rounds on an overlay. Each round examines the log as opening would,
+//! and applies the first matching rule to the reported damage, until the log opens:
+//!
+//! 1. **A segment file is too short.** It is padded with zeros to its original length, so that its
+//!    remaining batches become readable. The next round handles the missing ones. This rule is
+//!    skipped for the oldest file if a later segment has an intact link: only one side of the gap
+//!    can be kept, and the newer side has the log's latest entries and metadata.
+//! 2. **The oldest segment file is missing, or its length, header or link is invalid.** Nothing
+//!    precedes the damage, so the segment is removed and a prefix record advances the start of the
+//!    log past it.
+//! 3. **A later segment is missing or invalid in the same way.** It is removed with all segments
+//!    after it. An empty segment replaces it, because a sealed segment without a successor would
+//!    count as lost history again.
+//! 4. **A batch after a segment's link is corrupt.** The segment is zeroed from that batch on, and
+//!    all later segments are removed. This also erases the later batch headers that proved the
+//!    batch durable, so the zeros read as the normal end of the log.
+//!
+//! The rounds ignore the caller's floor, because the salvaged log may have to end below it.
 
 use std::sync::Arc;
 
@@ -21,13 +39,13 @@ use crate::segment::{
 use crate::source::Source;
 use crate::staged::Staged;
 
-/// Gives up parts of a log, round by round. The files below the overlay stay as they are.
+/// Discards parts of a log until it opens. The files under the overlay are not modified.
 #[derive(Debug)]
 pub(crate) struct Truncator {
     disk: Arc<OverlayDisk>,
 }
 
-/// Whether a round of giving up has changed anything.
+/// Whether a round changed the overlay.
 enum Progress {
     Made,
     Nothing,
@@ -38,10 +56,12 @@ impl Truncator {
         Truncator { disk }
     }
 
-    /// Goes on until the log opens, and returns what is left.
+    /// Applies the rules until the log opens, and returns the remaining log. Fails with the latest
+    /// damage if no rule makes progress.
     pub(crate) fn run(&self) -> Result<Examined, OpenError> {
         let mut reader = CheckedReader::default();
-        // Each round gives up at least one file or the rest of one.
+        // The limit guarantees termination. It allows for padding, zeroing and removing every
+        // segment, and for the extra rounds of `advance_start`.
         let mut rounds = sequences(&*self.disk)?.len().saturating_mul(3).saturating_add(3);
         loop {
             let error = match examine(&*self.disk, OpenChecks::default(), &mut reader) {
@@ -53,7 +73,7 @@ impl Truncator {
                 return Err(error);
             };
             rounds = rounds.saturating_sub(1);
-            let progress = self.give_up(sequence, offset, damage, &mut reader)?;
+            let progress = self.discard_damage(sequence, offset, damage, &mut reader)?;
             if rounds == 0 || matches!(progress, Progress::Nothing) {
                 return Err(error);
             }
@@ -65,7 +85,9 @@ impl Truncator {
         inventory.ok_or_else(|| OpenError::NoLog { path: self.disk.path("") })
     }
 
-    fn give_up(
+    /// Applies one of the rules in the module documentation to the damage at `offset` of the
+    /// segment `sequence`.
+    fn discard_damage(
         &self,
         sequence: u64,
         offset: u64,
@@ -73,37 +95,43 @@ impl Truncator {
         reader: &mut CheckedReader,
     ) -> Result<Progress, OpenError> {
         let existing = sequences(&*self.disk)?;
-        let is_beginning = !existing.iter().any(|older| *older < sequence);
-        // Of two ends the newer one is worth more, if there is one.
+        let is_oldest = !existing.iter().any(|older| *older < sequence);
+        // Padding the oldest segment would lead to rule 4, which discards all later segments. If
+        // any of them is in use, rule 2 applies instead and keeps the more recent data.
         let heads = self.inventory(reader)?.heads;
-        let mut behind = heads.iter().filter(|head| head.source.sequence > sequence);
-        let is_worth_keeping = !is_beginning || behind.all(|head| head.link.is_none());
-        if damage == Damage::Length && is_worth_keeping && self.lengthen(sequence)? {
+        let mut newer = heads.iter().filter(|head| head.source.sequence > sequence);
+        let should_pad = !is_oldest || newer.all(|head| head.link.is_none());
+        if damage == Damage::Length && should_pad && self.pad_to_capacity(sequence)? {
             return Ok(Progress::Made);
         }
-        let is_useless = offset <= SEGMENT_HEADER_BYTES;
-        if is_beginning && is_useless {
+        let is_segment_unusable = offset <= SEGMENT_HEADER_BYTES;
+        if is_oldest && is_segment_unusable {
             if damage != Damage::Missing {
-                self.take_away(sequence)?;
+                self.remove_segment(sequence)?;
             }
-            return self.raise_start(reader);
+            return self.advance_start(reader);
         }
         for later in existing.iter().rev().filter(|later| **later > sequence) {
-            self.take_away(*later)?;
+            self.remove_segment(*later)?;
         }
-        if is_useless {
+        if is_segment_unusable {
             if existing.contains(&sequence) {
-                self.take_away(sequence)?;
+                self.remove_segment(sequence)?;
             }
-            self.make_empty(sequence, reader)?;
+            self.create_empty_segment(sequence, reader)?;
         } else {
             self.zero_from(sequence, offset)?;
         }
         Ok(Progress::Made)
     }
 
-    /// Lets the log begin with the oldest of the newest segments that follow each other.
-    fn raise_start(&self, reader: &mut CheckedReader) -> Result<Progress, OpenError> {
+    /// Appends a prefix record that makes the log start at the oldest of its final consecutive
+    /// segments.
+    ///
+    /// The newest segment determines which older ones are needed, so removing a file is not enough.
+    /// If the end of the log cannot take a record yet, this call only fixes the end. The next round
+    /// then reports the same missing segment and calls it again.
+    fn advance_start(&self, reader: &mut CheckedReader) -> Result<Progress, OpenError> {
         if sequences(&*self.disk)?.is_empty() {
             return Ok(Progress::Nothing);
         }
@@ -130,19 +158,21 @@ impl Truncator {
         let successor = unused.first().filter(|head| head.source.sequence == next);
         if scanned.seal_offset.is_some() && successor.is_none_or(|head| head.problem.is_some()) {
             if successor.is_some() {
-                self.take_away(next)?;
+                self.remove_segment(next)?;
             }
-            self.make_empty(next, reader)?;
+            self.create_empty_segment(next, reader)?;
             return Ok(Progress::Made);
         }
-        let Some((first, before)) = oldest_in_a_row(used) else { return Ok(Progress::Nothing) };
+        let Some((first, before)) = oldest_consecutive(used) else { return Ok(Progress::Nothing) };
         let boundary = scanned.log_state.boundary;
+        // A truncation may have moved the end of the log below the position in the link, and the
+        // start must not exceed the end.
         let start = if before.index < boundary.last.index { before } else { boundary.last };
         if boundary.first_sequence >= first || start.index < boundary.start.index {
             return Ok(Progress::Nothing);
         }
         let log_id = inventory.log_id;
-        let Some(mut active) = go_on(log_id, source, scanned, unused) else {
+        let Some(mut active) = active_after_scan(log_id, source, scanned, unused) else {
             return Ok(Progress::Nothing);
         };
         let staged = Staged { prefix: Some(start), ..Staged::nothing_after(boundary.last.index) };
@@ -153,15 +183,15 @@ impl Truncator {
         Ok(Progress::Made)
     }
 
-    fn take_away(&self, sequence: u64) -> Result<(), Failure> {
+    fn remove_segment(&self, sequence: u64) -> Result<(), Failure> {
         let name = segment_name(sequence);
         let removed = self.disk.remove(&name);
         removed.map_err(|error| Failure::new("set aside", self.disk.path(&name), error))
     }
 
-    /// Fills a segment that was cut short up with zeros, so that what stands before the cut counts.
-    /// False if that is not all that is wrong with its length.
-    fn lengthen(&self, sequence: u64) -> Result<bool, Failure> {
+    /// Pads a segment file that is too short with zeros, up to the capacity in its header. Returns
+    /// false if the header is unusable or the file is not too short.
+    fn pad_to_capacity(&self, sequence: u64) -> Result<bool, Failure> {
         let name = segment_name(sequence);
         let lengthened = || {
             let file = self.disk.open(&name)?;
@@ -193,8 +223,12 @@ impl Truncator {
         zeroed().map_err(|error| Failure::new("wipe", self.disk.path(&name), error))
     }
 
-    /// The empty successor that a sealed segment must have.
-    fn make_empty(&self, sequence: u64, reader: &mut CheckedReader) -> Result<(), OpenError> {
+    /// Creates the empty successor that a sealed segment must have.
+    fn create_empty_segment(
+        &self,
+        sequence: u64,
+        reader: &mut CheckedReader,
+    ) -> Result<(), OpenError> {
         let inventory = self.inventory(reader)?;
         let Some(head) = inventory.heads.iter().rfind(|head| head.problem.is_none()) else {
             return Ok(());
@@ -208,9 +242,9 @@ impl Truncator {
     }
 }
 
-/// The oldest segment of those that follow each other up to the newest, and the position before
-/// it.
-fn oldest_in_a_row(heads: &[Head]) -> Option<(u64, Position)> {
+/// Finds the consecutive segments with intact links at the end of `heads`. Returns the sequence
+/// number of the oldest one, and the position of the last entry before it.
+fn oldest_consecutive(heads: &[Head]) -> Option<(u64, Position)> {
     let mut oldest = None;
     let mut expected = heads.last()?.source.sequence;
     for head in heads.iter().rev() {
@@ -221,8 +255,14 @@ fn oldest_in_a_row(heads: &[Head]) -> Option<(u64, Position)> {
     oldest
 }
 
-/// Where a log that was scanned to its end goes on.
-fn go_on(log_id: crate::LogId, source: &Source, scanned: Scan, unused: &[Head]) -> Option<Active> {
+/// The write state for appending after a scanned segment: at its end, or in its successor if it is
+/// sealed. Returns `None` if that successor is missing.
+fn active_after_scan(
+    log_id: crate::LogId,
+    source: &Source,
+    scanned: Scan,
+    unused: &[Head],
+) -> Option<Active> {
     let boundary = scanned.log_state.boundary;
     if let Some(seal_offset) = scanned.seal_offset {
         let successor = &unused.first()?.source;
