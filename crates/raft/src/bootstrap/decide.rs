@@ -222,11 +222,11 @@ impl Bootstrap {
         }
         // A server that reported a cluster and returns with an empty directory must not erase that
         // report. The cluster may still exist, and this server must not create a second one.
-        let unsays = |(known, said): &(Member, BootstrapStatus)| {
-            *known != from && matches!(said, BootstrapStatus::Member(_))
+        let hides_cluster = |(known, status): &(Member, BootstrapStatus)| {
+            *known != from && matches!(status, BootstrapStatus::Member(_))
         };
         if matches!(bootstrap_status, BootstrapStatus::Member(_))
-            || !self.peer_statuses.get(&from.id).is_some_and(unsays)
+            || !self.peer_statuses.get(&from.id).is_some_and(hides_cluster)
         {
             self.peer_statuses.insert(from.id, (from, bootstrap_status));
         }
@@ -249,10 +249,10 @@ impl Bootstrap {
         if let Some(majority) = &self.majority {
             return self.step_by_majority(majority).unwrap_or_else(NextStep::Blocked);
         }
-        match self.collect_answers() {
+        match self.collect_responses() {
             Err(reason) => NextStep::Blocked(reason),
-            Ok(Answers::Missing(missing)) => NextStep::WaitForPeers(missing),
-            Ok(Answers::All(initial_cluster)) => self.step_towards_creation(initial_cluster),
+            Ok(Responses::Missing(missing)) => NextStep::WaitForPeers(missing),
+            Ok(Responses::All(initial_cluster)) => self.step_towards_creation(initial_cluster),
         }
     }
 
@@ -352,7 +352,7 @@ impl Bootstrap {
     }
 
     /// The initial cluster of all listed servers, once each has sent its status.
-    fn collect_answers(&self) -> Result<Answers, BootstrapError> {
+    fn collect_responses(&self) -> Result<Responses, BootstrapError> {
         let mut missing = Vec::new();
         let mut voters = Vec::new();
         for ServerAddr { id, address } in &self.initial_servers {
@@ -383,11 +383,11 @@ impl Bootstrap {
             voters.push(Voter { member, address: address.clone() });
         }
         if !missing.is_empty() {
-            return Ok(Answers::Missing(missing));
+            return Ok(Responses::Missing(missing));
         }
         let configuration = Configuration::new(voters).map_err(BootstrapError::InvalidMembers)?;
         let name = self.name.clone().unwrap_or_default();
-        Ok(Answers::All(InitialCluster { name, configuration }))
+        Ok(Responses::All(InitialCluster { name, configuration }))
     }
 
     /// Checks that another server's agreement has this server's cluster name, server list and
@@ -424,10 +424,10 @@ impl Bootstrap {
             return NextStep::Blocked(BootstrapError::ServerListDiffers { peer: self.me.id });
         }
         let disagrees = |server: &&ServerAddr| {
-            let said =
+            let status =
                 self.peer_statuses.get(&server.id).map(|(_, bootstrap_status)| bootstrap_status);
             server.id != self.me.id
-                && said != Some(&BootstrapStatus::Agreed(initial_cluster.clone()))
+                && status != Some(&BootstrapStatus::Agreed(initial_cluster.clone()))
         };
         let waiting: Vec<NodeId> =
             self.initial_servers.iter().filter(disagrees).map(|server| server.id).collect();
@@ -439,7 +439,7 @@ impl Bootstrap {
     }
 }
 
-enum Answers {
+enum Responses {
     Missing(Vec<NodeId>),
     All(InitialCluster),
 }

@@ -80,14 +80,14 @@ impl Repair {
     /// Drops the entries after `index`, where the log was truncated.
     pub(in crate::node) fn truncate_after(&mut self, index: Index) {
         self.corrupt.retain(|corrupt, _| *corrupt <= index);
-        self.forget_others();
+        self.drop_unlisted();
     }
 
     /// Drops the entries up to and including `index`, which are no longer in the log.
     pub(in crate::node) fn drop_through(&mut self, index: Index) {
         self.corrupt.retain(|corrupt, _| *corrupt > index);
         self.snapshot_wanted = self.snapshot_wanted.filter(|wanted| *wanted > index);
-        self.forget_others();
+        self.drop_unlisted();
     }
 
     /// The last corrupt index up to `index`.
@@ -101,7 +101,7 @@ impl Repair {
     }
 
     /// Drops the repair state of entries that are no longer listed in `corrupt`.
-    fn forget_others(&mut self) {
+    fn drop_unlisted(&mut self) {
         let Self { corrupt, found, writing, .. } = self;
         found.retain(|index, _| corrupt.contains_key(index));
         writing.retain(|index, _| corrupt.contains_key(index));

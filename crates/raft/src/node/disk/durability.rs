@@ -215,7 +215,7 @@ impl Durability {
 /// earlier append acknowledgements, heartbeat acknowledgements or read index requests with the same
 /// recipient and term.
 fn add(held: &mut Vec<Envelope>, envelope: Envelope) {
-    let says_it_all = |held: &Message| match (held, &envelope.message) {
+    let is_implied = |held: &Message| match (held, &envelope.message) {
         (Message::AppendAccepted { matched: old }, Message::AppendAccepted { matched: new }) => {
             old <= new
         }
@@ -231,7 +231,7 @@ fn add(held: &mut Vec<Envelope>, envelope: Envelope) {
     };
     let superseded = |held: &Envelope| {
         let is_alike = held.to == envelope.to && held.term == envelope.term;
-        *held == envelope || is_alike && says_it_all(&held.message)
+        *held == envelope || is_alike && is_implied(&held.message)
     };
     held.retain(|held| !superseded(held));
     held.push(envelope);

@@ -51,14 +51,14 @@ impl Node {
             // The snapshot that is being installed may replace these entries.
             return;
         }
-        let mut news = false;
+        let mut has_new = false;
         for corrupt in corrupt {
             let Position { index, .. } = corrupt.position;
             if index <= start || !self.log.holds(corrupt.position) || self.repair.is_corrupt(index)
             {
                 continue;
             }
-            news = true;
+            has_new = true;
             self.repair.corrupt.insert(index, *corrupt);
             // An entry that is still cached in memory is repaired from that copy.
             let held = self.log.slice(index, index, 0).unwrap_or_default();
@@ -66,7 +66,7 @@ impl Node {
                 self.repair.offer(me, entry);
             }
         }
-        if !news {
+        if !has_new {
             return;
         }
         self.compact_corrupt_entries();

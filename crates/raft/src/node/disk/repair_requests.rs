@@ -8,7 +8,7 @@ use crate::node::config::Config;
 use crate::node::types::{Index, Member};
 
 /// A member that does not respond within this many heartbeat intervals is skipped.
-const ANSWER_HEARTBEATS: u32 = 2;
+const RESPONSE_HEARTBEATS: u32 = 2;
 
 /// A round of requests to all members, or the pause before the next one.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
@@ -59,7 +59,7 @@ impl RepairRequests {
         let request = self.round.as_mut().and_then(|round| round.request.as_mut());
         let Some(request) = request else { return };
         request.elapsed += 1;
-        if request.elapsed >= ANSWER_HEARTBEATS * heartbeat_ticks {
+        if request.elapsed >= RESPONSE_HEARTBEATS * heartbeat_ticks {
             self.next_member();
         }
     }

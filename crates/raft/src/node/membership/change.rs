@@ -245,10 +245,10 @@ fn replace(
         return Err(ChangeError::AlreadyMember(id));
     }
     if let LearnerPlan::Promote { replaces: Some(_) } = plan
-        && let Some(heir) = parts.learners.iter().find(|learner| learner.plan == plan)
+        && let Some(successor) = parts.learners.iter().find(|learner| learner.plan == plan)
     {
-        let by = heir.member.id;
-        let asked_twice = heir.member == member;
+        let by = successor.member.id;
+        let asked_twice = successor.member == member;
         return Err(if asked_twice {
             ChangeError::PromotionPending(id)
         } else {
@@ -354,9 +354,9 @@ mod tests {
         assert_eq!(after(&before, &Change::Remove(id("s2"))), Ok(alone.clone()));
         assert_eq!(after(&alone, &Change::Remove(id("s1"))), Err(ChangeError::NoVotersLeft));
         assert_eq!(after(&alone, &Change::Remove(id("s2"))), Err(ChangeError::Unknown(id("s2"))));
-        let heir = configuration(&["s1", "s2"], &[("s3", replaces)]);
+        let successor = configuration(&["s1", "s2"], &[("s3", replaces)]);
         let expected = configuration(&["s1"], &[("s3", PROMOTE)]);
-        assert_eq!(after(&heir, &Change::Remove(id("s2"))), Ok(expected));
+        assert_eq!(after(&successor, &Change::Remove(id("s2"))), Ok(expected));
     }
 
     #[test]
@@ -393,21 +393,21 @@ mod tests {
     #[test]
     fn a_place_has_one_heir() {
         let replaces = LearnerPlan::Promote { replaces: Some(member("s2")) };
-        let heir = configuration(&["s1", "s2"], &[("s3", replaces)]);
+        let successor = configuration(&["s1", "s2"], &[("s3", replaces)]);
         let refused = ChangeError::BeingReplaced { old: id("s2"), by: id("s3") };
-        assert_eq!(after(&heir, &replace("s2", "s4")), Err(refused));
-        let again = after(&heir, &replace("s2", "s3"));
+        assert_eq!(after(&successor, &replace("s2", "s4")), Err(refused));
+        let again = after(&successor, &replace("s2", "s3"));
         assert_eq!(again, Err(ChangeError::PromotionPending(id("s3"))));
         let other = configuration(&["s1", "s2"], &[("s4", replaces)]);
-        assert_eq!(after(&heir, &replace("s3", "s4")), Ok(other));
+        assert_eq!(after(&successor, &replace("s3", "s4")), Ok(other));
     }
 
     #[test]
     fn a_learner_can_take_a_voters_place() {
         let replaces = LearnerPlan::Promote { replaces: Some(member("s2")) };
         let learns = configuration(&["s1", "s2"], &[("s3", LearnerPlan::Stay)]);
-        let heir = configuration(&["s1", "s2"], &[("s3", replaces)]);
-        assert_eq!(after(&learns, &replace("s2", "s3")), Ok(heir));
+        let successor = configuration(&["s1", "s2"], &[("s3", replaces)]);
+        assert_eq!(after(&learns, &replace("s2", "s3")), Ok(successor));
         assert_eq!(
             after(&learns, &replace("s3", "s3'")),
             Ok(configuration(&["s1", "s2"], &[("s3'", LearnerPlan::Stay)])),

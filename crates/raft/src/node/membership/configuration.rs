@@ -1,6 +1,6 @@
 //! The members of a cluster: the voters, the outgoing voters of a change in progress, and the
-//! learners. The encoded configuration is stored in the log, in snapshots and in the bootstrap
-//! charter.
+//! learners. The encoded configuration is stored in the log and in snapshots, and the initial one
+//! is hashed into the cluster ID.
 
 use std::sync::Arc;
 
@@ -124,8 +124,8 @@ impl Configuration {
     /// The maximum length of an address in bytes: a host name of 253 bytes, a colon and a port.
     pub const ADDRESS_BYTES_MAX: u32 = 259;
 
-    /// The encoding with only voters. It is used whenever it is sufficient, so that the hash of a
-    /// bootstrap charter does not depend on the program's version.
+    /// The encoding with only voters. It is used whenever it is sufficient, so that the cluster ID,
+    /// a hash of the initial configuration, does not depend on the program's version.
     const VOTERS_ONLY: u8 = 1;
     /// The encoding with all three lists.
     const ALL_PARTS: u8 = 2;

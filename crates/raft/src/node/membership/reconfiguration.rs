@@ -188,8 +188,8 @@ impl Node {
         let (index, configuration) = (self.membership.index(), self.membership.current());
         // A corrupt entry may contain a newer configuration that lists this server.
         let is_known = self.knows_configuration();
-        let is_news = is_known && first <= index && index <= self.commit;
-        if is_news && !configuration.is_joint() && !configuration.contains(self.config.me) {
+        let is_new = is_known && first <= index && index <= self.commit;
+        if is_new && !configuration.is_joint() && !configuration.contains(self.config.me) {
             self.events.push(Event::Removed { index });
         }
     }

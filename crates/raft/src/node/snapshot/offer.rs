@@ -105,14 +105,15 @@ impl Node {
     pub(super) fn pinned(&self) -> Option<Index> {
         let Role::Leader(leader) = &self.role else { return None };
         let silent_max = self.silent_ticks_max();
-        let fed = leader.progress.values().filter(|other| other.silent_ticks() < silent_max);
+        let active = leader.progress.values().filter(|other| other.silent_ticks() < silent_max);
         // A follower with a full disk may have room for the snapshot but not for the entries. It
         // pins the log only while the entries that it lacks are smaller than the snapshot.
         let (snapshots, offsets) = (&self.snapshots, &self.snapshots.byte_offsets);
         let snapshot_bytes = snapshots.offerable().map(|it| it.bytes + snapshots.attached_bytes);
         let break_even =
             snapshot_bytes.and_then(|it| offsets.index_before(offsets.total_bytes(), it));
-        let fed = fed.filter(|it| !it.lacks_space() || Some(it.needs_log_from()) >= break_even);
-        fed.map(|other| other.needs_log_from()).min()
+        let active =
+            active.filter(|it| !it.lacks_space() || Some(it.needs_log_from()) >= break_even);
+        active.map(|other| other.needs_log_from()).min()
     }
 }

@@ -110,7 +110,7 @@ impl Snapshots {
 
     /// Whether a snapshot at `index` would be newer than the newest one, or would replace a corrupt
     /// one.
-    pub(super) fn is_news(&self, index: Index) -> bool {
+    pub(super) fn is_useful(&self, index: Index) -> bool {
         index > self.newest_index() || index == self.newest_index() && self.damaged.is_some()
     }
 
@@ -139,8 +139,8 @@ impl Snapshots {
         let growth = newest / 100 * u64::from(config.snapshot_growth_percent);
         let most = config.snapshot_every_bytes.max(growth);
         let bytes = most - most / 200 * u64::from(self.random.between(0, 100));
-        let rested = self.byte_offsets.total_bytes().saturating_add(most / 4);
-        self.due_at_bytes = self.begun_bytes.saturating_add(bytes).max(rested);
+        let earliest = self.byte_offsets.total_bytes().saturating_add(most / 4);
+        self.due_at_bytes = self.begun_bytes.saturating_add(bytes).max(earliest);
         self.postponed_bytes = Some(0);
         self.wanted = false;
     }

@@ -37,7 +37,7 @@ impl Node {
             snapshots.due_at_bytes.saturating_add(snapshots.postponed_bytes.unwrap_or(0));
         let due = snapshots.wanted || snapshots.byte_offsets.total_bytes() >= due_at_bytes;
         let idle = snapshots.writing.is_none() && snapshots.may_apply();
-        if !due || !idle || self.applying != applied || !snapshots.is_news(applied) {
+        if !due || !idle || self.applying != applied || !snapshots.is_useful(applied) {
             return None;
         }
         let position = Position { index: applied, term: self.log.term(applied)? };
@@ -96,7 +96,7 @@ impl Node {
         let begun = self.snapshots.writing.take_if(|(position, _)| *position == snapshot.position);
         let Some((_, bytes)) = begun else { return };
         // If a newer snapshot was installed in the meantime, this one is obsolete.
-        if self.snapshots.is_news(snapshot.position.index) {
+        if self.snapshots.is_useful(snapshot.position.index) {
             self.snapshots.newest = Some(snapshot);
             self.snapshots.damaged = None;
             self.snapshots.begun_bytes = bytes;
