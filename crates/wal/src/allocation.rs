@@ -19,7 +19,8 @@ const BTRFS: u32 = 0x9123_683e;
 const EXT4: u32 = 0xef53;
 const XFS: u32 = 0x5846_5342;
 
-/// The type of the field differs between machines; the number has 32 bits on all.
+/// Returns the magic number of the file system. The type of `f_type` depends on the architecture,
+/// but the value always fits in 32 bits.
 fn file_system(file: &fs::File) -> Option<u32> {
     rustix::fs::fstatfs(file).ok().map(|about| about.f_type as u32)
 }
@@ -28,8 +29,8 @@ pub(crate) fn is_on_btrfs(file: &fs::File) -> bool {
     file_system(file) == Some(BTRFS)
 }
 
-/// Whether it is safe for this file. The file must have no unsynced writes, because the check may
-/// sync it and does not report a failure.
+/// Whether unwritten blocks are safe for this file. The file must have no unsynced writes, because
+/// the check may sync it and does not report a failure.
 pub(crate) fn can_preallocate(file: &fs::File) -> bool {
     match file_system(file) {
         Some(XFS) => true,
@@ -55,14 +56,14 @@ fn lacks_fast_commit(file: &fs::File) -> io::Result<bool> {
     Ok(statistics.contains("\n0 commits\n0 ineligible\n") && !is_counted)
 }
 
-/// Durably takes the space of all holes and unwritten blocks, as far as there is space. A segment
-/// has holes if it is a copy, and unwritten blocks if it was created when they were safe.
-/// `raw` is the same file.
+/// Durably fills all holes and unwritten blocks with zeros, as far as there is free space. A
+/// segment can have holes if it was copied, and unwritten blocks if it was created when they were
+/// safe. `raw` is the same file as `file`.
 pub(crate) fn fill_holes(file: &dyn File, raw: &fs::File) -> io::Result<()> {
     let filled = match file_system(raw) {
         _ if file.can_preallocate() => file.allocate(file.len()?).and_then(|()| file.sync_all()),
         Some(EXT4 | BTRFS) => write_holes(file, raw),
-        // Others may store zeros as holes again, as ZFS does.
+        // Other file systems, such as ZFS, may store the zeros as holes again.
         _ => Ok(()),
     };
     match filled {

@@ -49,7 +49,7 @@ impl Wal {
             if is_nothing && scratch.is_empty() {
                 return Ok(());
             }
-            self.make_way(scratch.len() as u64, payload_bytes, reset)?;
+            self.ensure_batch_space(scratch.len() as u64, payload_bytes, reset)?;
             if let Some(position) = reset {
                 self.stage_reset(position);
             }
@@ -121,7 +121,7 @@ impl Wal {
     }
 
     /// Ensures that an append fits in the staged batch, and that the batch fits in a segment.
-    fn make_way(
+    fn ensure_batch_space(
         &mut self,
         count: u64,
         payload_bytes: u64,
@@ -153,7 +153,7 @@ impl Wal {
 
     /// Whether `append` can be staged now. While a flush is in flight, a full batch cannot be
     /// committed to make room. A reset always fits, because it discards the staged entries.
-    pub(crate) fn fits_behind_flush(&self, append: &Append) -> bool {
+    pub(crate) fn can_stage_now(&self, append: &Append) -> bool {
         self.in_flight.is_none() || append.reset.is_some() || self.fits_in_batch(&append.entries)
     }
 

@@ -193,7 +193,7 @@ impl Wal {
         let (create, _) = self.new_create_segment(capacity);
         match create.run() {
             Ok(spare) => {
-                self.take_spare(spare);
+                self.set_spare(spare);
                 Ok(())
             }
             Err(CreateSegmentError::File(failure)) if failure.is_no_space() => {
@@ -217,14 +217,14 @@ impl Wal {
         match reservation.cancel() {
             Cancelled::InTime => Ok(()),
             Cancelled::TooLate(spare) => {
-                self.take_spare(spare);
+                self.set_spare(spare);
                 Ok(())
             }
             Cancelled::Failed(failure) => Err(self.set_poison(failure)),
         }
     }
 
-    fn take_spare(&mut self, spare: PreparedSegment) {
+    fn set_spare(&mut self, spare: PreparedSegment) {
         self.spare = Some(spare);
         self.lacks_space = false;
     }
@@ -321,7 +321,7 @@ impl Wal {
             Ok(spare) => {
                 let next = self.active.sequence.saturating_add(1);
                 assert!(spare.sequence == next, "the log went on while its successor was made");
-                self.take_spare(spare);
+                self.set_spare(spare);
                 Ok(())
             }
             Err(CreateSegmentError::Cancelled) => Ok(()),

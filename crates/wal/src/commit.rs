@@ -233,14 +233,14 @@ impl Wal {
         self.durable = in_flight.durable;
         self.durable_ticket = in_flight.ticket;
         self.is_creation_paused = false;
-        self.note_written(&in_flight);
+        self.update_index(&in_flight);
         self.evict(in_flight.last);
         Ok(())
     }
 
     /// Updates the index with a batch that has been written, queues obsolete segments for removal,
     /// and publishes the result to readers.
-    fn note_written(&mut self, in_flight: &InFlight) {
+    fn update_index(&mut self, in_flight: &InFlight) {
         let InFlight { staged, offset, count, .. } = in_flight;
         let log_state = &self.active.log_state;
         if staged.reset.is_some() {

@@ -60,8 +60,8 @@ pub(crate) struct Shared {
     pub(crate) path: String,
     /// The queue of asynchronous appends. The committing thread sleeps on it while it is idle.
     pub(crate) inbox: Arc<Inbox>,
-    /// Whether there is an observer. It must see every flush on the committing thread, so writers
-    /// must not run flushes themselves.
+    /// Whether there is an observer. Only the committing thread calls it, so [`Shared::commit`]
+    /// must then leave the flush to that thread.
     is_observed: bool,
     /// Writers wait here for their batch. Even and odd batches use separate condition variables, so
     /// that the completion of a batch does not wake the writers of the next one.
@@ -130,7 +130,7 @@ impl Shared {
         }
     }
 
-    fn wake_everyone(&self) {
+    fn wake_all(&self) {
         self.inbox.call();
         self.done.iter().for_each(Condvar::notify_all);
         self.made.notify_all();
@@ -155,7 +155,7 @@ impl Shared {
                 state = wait(&self.made, state);
                 continue;
             }
-            if is_poisoned || wal.fits_behind_flush(&append) {
+            if is_poisoned || wal.can_stage_now(&append) {
                 let staged = self.act(&mut state, |wal| Ok((wal.stage(append)?, wal.last())));
                 return (state, staged.unwrap_or(Err(AppendError::Stopped)));
             }
@@ -194,7 +194,7 @@ impl Shared {
             self.inbox.call();
         }
         self.done(batch).notify_all();
-        outcome.map(drop).inspect_err(|_| self.wake_everyone())
+        outcome.map(drop).inspect_err(|_| self.wake_all())
     }
 
     fn wait<'s>(
@@ -313,8 +313,8 @@ impl Committer {
         Committer::spawn(wal, None::<fn(CommitOutcome)>)
     }
 
-    /// Like [`new`](Committer::new), but calls `observer` on the committing thread after every
-    /// flush, for programs that prefer a notification to blocking. The observer must not call the
+    /// Like [`new`](Committer::new), but the committing thread calls `observer` after each of its
+    /// commits, for programs that prefer a notification to blocking. The observer must not call the
     /// committer.
     pub fn start(
         wal: Wal,
@@ -353,7 +353,7 @@ impl Committer {
         let commit = Builder::new().name("wal-commit".into()).spawn(move || {
             let _reply_guard = ReplyGuard { shared: &shared };
             let _panic_guard = PanicGuard { shared: &shared };
-            commit_all(&shared, observer, &jobs);
+            run_commits(&shared, observer, &jobs);
         });
         committer.threads.push(commit?);
         Ok(committer)
@@ -402,7 +402,7 @@ impl Committer {
 
     fn join(&mut self) {
         self.shared.lock().is_stopping = true;
-        self.shared.wake_everyone();
+        self.shared.wake_all();
         // A waker that owns the committer can drop it on the committing thread, which cannot join
         // itself. The threads are then detached, and exit when they find that the log is gone.
         if self.threads.iter().any(|it| it.thread().id() == thread::current().id()) {
@@ -421,7 +421,7 @@ impl Drop for Committer {
     fn drop(&mut self) {
         self.join();
         self.shared.lock().wal = None;
-        self.shared.wake_everyone();
+        self.shared.wake_all();
     }
 }
 
@@ -441,7 +441,7 @@ impl Drop for PanicGuard<'_> {
             let failure = Failure::new("serve", wal.path(), cause);
             wal.set_poison(failure);
         }
-        self.shared.wake_everyone();
+        self.shared.wake_all();
     }
 }
 
@@ -466,7 +466,7 @@ impl Drop for ReplyGuard<'_> {
 }
 
 /// The main loop of the committing thread.
-fn commit_all(
+fn run_commits(
     shared: &Shared,
     mut observer: Option<impl FnMut(CommitOutcome)>,
     jobs: &Sender<Job>,
@@ -493,7 +493,7 @@ fn commit_all(
             Some(Err(error)) => {
                 drop(state);
                 observe(Err(error));
-                shared.wake_everyone();
+                shared.wake_all();
                 return;
             }
         };
@@ -502,7 +502,7 @@ fn commit_all(
         let is_over = outcome.is_err();
         observe(outcome);
         if is_over {
-            shared.wake_everyone();
+            shared.wake_all();
             return;
         }
     }

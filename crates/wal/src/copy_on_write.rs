@@ -1,12 +1,15 @@
-//! File systems that write what changes to another place. The log takes the space of a segment
-//! before it relies on it, which is worth nothing if every write takes space again: on a full disk
-//! it would fail, and poison the log. Only Linux has the calls; elsewhere nothing is done.
+//! Support for copy-on-write file systems.
+//!
+//! Preallocating a segment does not help if every overwrite allocates new blocks: on a full disk,
+//! the write would fail and poison the log. These functions avoid copy-on-write on Linux, and do
+//! nothing on other systems.
 
 use std::fs;
 use std::io;
 
-/// Has new files in a directory that was just made written in place, on btrfs. They lose its
-/// checksums with that; the log and the snapshots have their own. A refusal leaves all as it was.
+/// Disables copy-on-write on btrfs for the files that will be created in a new directory. This also
+/// disables the data checksums of btrfs, but the log and the snapshots have their own. A failure is
+/// ignored.
 #[cfg(target_os = "linux")]
 pub(crate) fn write_in_place(directory: &fs::File) {
     use rustix::fs::{IFlags, ioctl_getflags, ioctl_setflags};
@@ -17,8 +20,8 @@ pub(crate) fn write_in_place(directory: &fs::File) {
     }
 }
 
-/// Gives a file blocks of its own where it shares them with a copy (`cp` on XFS makes such copies),
-/// so that writing them takes no space. File systems without such copies refuse the call.
+/// Copies the blocks that a file shares with a reflink copy, such as `cp` creates on XFS, so that
+/// overwriting them needs no free space. File systems without reflinks reject the call.
 #[cfg(target_os = "linux")]
 pub(crate) fn unshare(file: &fs::File) -> io::Result<()> {
     use rustix::fs::{FallocateFlags, fallocate};

@@ -50,7 +50,7 @@ impl Wal {
         }))
     }
 
-    /// Shows a completed commit to the readers, if there are any.
+    /// Publishes a completed commit to the readers, if there are any.
     #[inline]
     pub(crate) fn publish(&mut self, batch: &Staged) {
         let Some(published) = self.published.get() else { return };
@@ -240,9 +240,9 @@ impl Entries {
         })
     }
 
-    /// The result of a read counts only if the log has not changed under it, so every read is
-    /// followed by another round of checks. A read from a removed file, for example, is not an I/O
-    /// error.
+    /// Returns the next entry, if there is one. A read is valid only if the log did not change
+    /// concurrently, so the checks are repeated after every read. A failed read of a removed
+    /// segment, for example, is therefore not reported as an I/O error.
     fn advance(&mut self) -> Result<Option<Entry>, EntriesError> {
         let mut read = Ok(());
         loop {

@@ -1,9 +1,9 @@
-//! Few open files for many segments. A log that nobody compacts may have thousands of full
-//! segments, and each open file counts against a limit that sockets share.
+//! A least recently used (LRU) cache of open segment files. A log that is never compacted may have
+//! thousands of sealed segments, and open files count against the same descriptor limit as sockets.
 //!
-//! [`FileCache`] stands between the log and its disk. Files that are opened through it are opened
-//! again whenever they are needed, and only the ones used last stay open. Files that are made
-//! through it are the disk's own: the segment in use and its successor never wait for the cache.
+//! [`FileCache`] wraps the log's disk. A file that is opened through it may be closed at any time,
+//! and is reopened on demand. A file that is created through it bypasses the cache, so writes to a
+//! new segment never wait for the cache or reopen the file.
 
 use std::collections::VecDeque;
 use std::io;
@@ -12,22 +12,21 @@ use std::sync::{Arc, Mutex};
 use crate::disk::{Disk, File, Lock};
 use crate::sync::locked;
 
-/// How many files that were opened stay open at a time, beside those that were written to and not
-/// synced yet.
+/// The maximum number of open files in the cache. Files with unsynced writes stay open in addition.
 pub(crate) const OPEN_FILES_MAX: usize = 32;
 
-/// A file could not be opened again, for want of descriptors or memory perhaps. That says nothing
-/// about what is in it.
+/// The error for a file that could not be reopened, for example for lack of descriptors or memory.
+/// It does not imply that the file is corrupt.
 #[derive(Debug, thiserror::Error)]
 #[error("cannot reopen the file: {0}")]
 struct NotOpened(io::Error);
 
-/// Whether an error of reading is one of opening.
+/// Whether a read failed because its file could not be reopened.
 pub(crate) fn is_not_opened(error: &io::Error) -> bool {
     error.get_ref().is_some_and(|inner| inner.is::<NotOpened>())
 }
 
-/// A disk whose files are kept open only while they are used.
+/// A disk that keeps only its most recently used files open.
 #[derive(Debug)]
 pub(crate) struct FileCache {
     shared: Arc<Shared>,
@@ -36,22 +35,22 @@ pub(crate) struct FileCache {
 #[derive(Debug)]
 struct Shared {
     disk: Arc<dyn Disk>,
-    /// The files used last, the latest at the end.
+    /// The open files, from least to most recently used.
     open: Mutex<VecDeque<(String, Arc<dyn File>)>>,
 }
 
 impl Shared {
-    /// The file of a name, opened if it is not open already.
+    /// Returns the file `name`, and opens it if it is not cached.
     ///
-    /// It is opened under the lock: a name that is removed meanwhile is either not found, or it
-    /// is noted here before [`Shared::forget`] looks for it.
+    /// The file is opened under the mutex. If it is removed concurrently, either the open fails or
+    /// the file is cached before [`Shared::forget`] runs, so a removed file never stays cached.
     fn get(&self, name: &str) -> io::Result<Arc<dyn File>> {
         let mut open = locked(&self.open);
         let known = open.iter().rposition(|(other, _)| other == name);
         let (name, file) = match known.and_then(|at| open.remove(at)) {
             Some(known) => known,
             None => {
-                // Room is made first, so that the limit holds at every moment.
+                // Eviction comes first, so that the limit is never exceeded.
                 while open.len() >= OPEN_FILES_MAX {
                     open.pop_front();
                 }
@@ -72,17 +71,17 @@ impl FileCache {
         FileCache { shared: Arc::new(Shared { disk, open: Mutex::new(VecDeque::new()) }) }
     }
 
-    /// The file of a name, open for as long as it is held.
+    /// Returns a handle that keeps the file open even after it is evicted from the cache.
     pub(crate) fn hold(&self, name: &str) -> io::Result<Arc<dyn File>> {
         self.shared.get(name)
     }
 
-    /// The file that has a name now, whatever is open already. It counts as none of the cache's.
+    /// Opens the file that `name` currently refers to, bypassing the cache.
     pub(crate) fn open_anew(&self, name: &str) -> io::Result<Arc<dyn File>> {
         Ok(self.shared.disk.open(name)?.into())
     }
 
-    /// The file of a name, to be opened when it is used. Nothing is looked up before.
+    /// Returns a handle that opens the file on demand. This call performs no I/O.
     pub(crate) fn file(&self, name: String) -> CachedFile {
         CachedFile { shared: Arc::clone(&self.shared), name, unsynced: Mutex::new(None) }
     }
@@ -98,7 +97,7 @@ impl Disk for FileCache {
         Ok(Box::new(self.file(name.to_owned())))
     }
 
-    /// It stays open for as long as the caller holds it, beside those of the cache.
+    /// Bypasses the cache. The file stays open until the caller drops it.
     fn open_sealed(&self, name: &str) -> io::Result<Box<dyn File>> {
         self.shared.disk.open_sealed(name)
     }
@@ -121,7 +120,7 @@ impl Disk for FileCache {
 
     fn remove(&self, name: &str) -> io::Result<()> {
         let result = self.shared.disk.remove(name);
-        // A removed file takes its space for as long as it is open.
+        // The space of a removed file is not freed while the file is open.
         self.shared.forget(name);
         result
     }
@@ -153,11 +152,11 @@ impl Disk for FileCache {
     }
 }
 
-/// A file that is opened when it is used.
+/// A file that is opened on demand.
 ///
-/// Invariant: what was written and not synced since stays open. An operating system reports a
-/// write that failed behind one's back to those who had the file open then; whoever opens it later
-/// may be told that all is well.
+/// Invariant: a file with unsynced writes stays open. The kernel reliably reports a writeback error
+/// only to descriptors that were open when it occurred, so an `fsync` on a new descriptor could
+/// succeed although data was lost.
 #[derive(Debug)]
 pub(crate) struct CachedFile {
     shared: Arc<Shared>,
@@ -176,8 +175,8 @@ impl CachedFile {
         }
     }
 
-    /// The file, which stays open until it is synced.
-    fn get_to_change(&self) -> io::Result<Arc<dyn File>> {
+    /// Returns the file for a modification, and keeps it open until the next successful sync.
+    fn get_for_write(&self) -> io::Result<Arc<dyn File>> {
         let file = self.get()?;
         *locked(&self.unsynced) = Some(Arc::clone(&file));
         Ok(file)
@@ -197,7 +196,7 @@ impl File for CachedFile {
     }
 
     fn write_at(&self, buffer: &[u8], offset: u64) -> io::Result<usize> {
-        self.get_to_change()?.write_at(buffer, offset)
+        self.get_for_write()?.write_at(buffer, offset)
     }
 
     fn sync_data(&self) -> io::Result<()> {
@@ -215,15 +214,15 @@ impl File for CachedFile {
     }
 
     fn set_len(&self, len: u64) -> io::Result<()> {
-        self.get_to_change()?.set_len(len)
+        self.get_for_write()?.set_len(len)
     }
 
     fn allocate(&self, bytes: u64) -> io::Result<()> {
-        self.get_to_change()?.allocate(bytes)
+        self.get_for_write()?.allocate(bytes)
     }
 
     fn unshare(&self) -> io::Result<()> {
-        self.get_to_change()?.unshare()
+        self.get_for_write()?.unshare()
     }
 
     fn drop_cache(&self) -> io::Result<()> {

@@ -23,7 +23,7 @@ pub(crate) struct Inbox {
 
 #[derive(Debug, Default)]
 struct Queue {
-    /// By order of arrival. A future that is dropped removes its request.
+    /// The requests in order of arrival. Dropping a future removes its request.
     requests: BTreeMap<u64, Request>,
     next_id: u64,
     is_called: bool,
@@ -39,7 +39,7 @@ pub(crate) struct Request {
     pub(crate) reply: Reply,
 }
 
-/// The place where a future finds its result.
+/// The slot through which a future receives its result.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Reply(Arc<Mutex<ReplyState>>);
 
@@ -112,7 +112,7 @@ impl Inbox {
         }
     }
 
-    /// Blocks the committing thread until it is called.
+    /// Blocks the committing thread until [`call`](Inbox::call) wakes it.
     pub(crate) fn sleep(&self) {
         let mut queue = locked(&self.queue);
         while !std::mem::take(&mut queue.is_called) {

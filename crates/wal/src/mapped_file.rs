@@ -1,13 +1,13 @@
-//! Reads a segment that nobody writes to through a memory map. Only `ReadOnlyDisk` does that, for
-//! logs that no server uses.
+//! Reads a sealed segment through a memory map. Only `ReadOnlyDisk` uses this, for logs that no
+//! server has open.
 //!
-//! A map cannot say that a read has failed: a page that the disk does not give, or that the file no
-//! longer has, ends the process with SIGBUS. So the kernel is asked for each range before it is
-//! touched (`MADV_POPULATE_READ`, Linux 5.14). Where it refuses, [`FileMap`] gives nothing, and its
-//! caller reads the range with `pread`, which returns the error.
+//! A memory access cannot return an error: if a page is unreadable or beyond the end of the file,
+//! the process is killed by SIGBUS. Each range is therefore faulted in with `MADV_POPULATE_READ`
+//! (Linux 5.14) before it is accessed. If that fails, [`FileMap`] returns `None`, and the caller
+//! reads the range with `pread`, which reports the error.
 //!
-//! A running server must not read this way: between the check and the use of a page, a bad sector
-//! would end it instead of being repaired from another server.
+//! A running server must not read this way. A page can be evicted between the check and the access,
+//! and a bad sector would then kill the server instead of being repaired from a peer.
 
 #![allow(unsafe_code, reason = "memmap2 cannot promise that the file keeps its bytes")]
 
@@ -18,10 +18,10 @@ use memmap2::{Advice, Mmap, MmapOptions};
 
 use crate::sync::locked;
 
-/// How much of a file is mapped at a time.
+/// The size of the range that is mapped at a time.
 const WINDOW_BYTES: u64 = 1024 * 1024;
 
-/// The part of one file that is mapped.
+/// The currently mapped range of one file.
 #[derive(Debug, Default)]
 pub(crate) struct FileMap {
     window: Mutex<Option<Window>>,
@@ -34,10 +34,11 @@ struct Window {
 }
 
 impl FileMap {
-    /// Reads from a file, always the same one, as `pread` does: fewer bytes than asked for are
-    /// legal. `None` at the end of the file, and wherever only `pread` can say what is wrong.
+    /// Reads like `pread`, and may return fewer bytes than requested. Returns `None` at the end of
+    /// the file and after any failure, and the caller then falls back to `pread`.
     ///
-    /// The caller holds the shared lock of the log, and the segment is sealed.
+    /// Every call must pass the same file. The segment must be sealed, and the caller must hold the
+    /// shared lock of the log.
     pub(crate) fn read_at(&self, file: &File, buffer: &mut [u8], offset: u64) -> Option<usize> {
         let within = offset % WINDOW_BYTES;
         let begin = offset.saturating_sub(within);
@@ -46,27 +47,27 @@ impl FileMap {
             *window = Some(Window { begin, map: map(file, begin)? });
         }
         let count = copy(&window.as_ref()?.map, usize::try_from(within).ok()?, buffer)?;
-        // Behind the end of a file its last page reads as zeros.
+        // The part of the last page that is beyond the end of the file reads as zeros.
         let is_in_file = offset.saturating_add(count as u64) <= file.metadata().ok()?.len();
         is_in_file.then_some(count)
     }
 }
 
-/// Maps the window that begins at `begin`, as far as the file reaches.
+/// Maps the window at offset `begin`, up to the end of the file.
 fn map(file: &File, begin: u64) -> Option<Mmap> {
     let length = file.metadata().ok()?.len().checked_sub(begin)?.min(WINDOW_BYTES);
     let length = usize::try_from(length).ok().filter(|length| *length > 0)?;
     let mut options = MmapOptions::new();
     options.offset(begin).len(length);
-    // SAFETY: the bytes must neither change nor vanish while they are read. The segment is sealed,
-    // so they are final, and the shared lock keeps every server and every repair away. A program
-    // that ignores the lock can still truncate the file. Then `copy` is refused the pages and reads
-    // nothing. Only if the file is cut between the check and the copy, a few microseconds, does the
-    // process end with SIGBUS. It only reads, so nothing is damaged, and it can be run again.
+    // SAFETY: The mapped bytes must not be modified or truncated while they are read. The segment
+    // is sealed, and the shared lock excludes servers and repairs. A program that ignores the lock
+    // can still truncate the file, in which case the check in `copy` fails and nothing is read.
+    // Only a truncation in the microseconds between the check and the copy causes SIGBUS. The
+    // process only reads the log, so no data is corrupted and the command can be retried.
     unsafe { options.map(file) }.ok()
 }
 
-/// Copies from a map what the kernel has confirmed that it can read.
+/// Copies a range from `map` after the kernel has confirmed that it is readable.
 fn copy(map: &Mmap, from: usize, buffer: &mut [u8]) -> Option<usize> {
     let count = map.len().checked_sub(from)?.min(buffer.len());
     if count == 0 {
@@ -110,7 +111,7 @@ mod tests {
         assert_eq!(map.read_at(&file, &mut buffer, u64::MAX), None);
     }
 
-    /// Touching any of these pages would end the tests with a signal.
+    /// An access to any of these pages would kill the test process with SIGBUS.
     #[test]
     fn what_is_cut_off_a_mapped_file_is_not_read() {
         let (file, map) = (file(&[7; 4 * PAGE_BYTES]), FileMap::default());

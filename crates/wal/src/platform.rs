@@ -1,5 +1,6 @@
-//! What only Linux offers to a log, each with what takes its place elsewhere. Syncing a file is not
-//! among it: on macOS the standard library calls `F_FULLFSYNC`, which reaches the disk.
+//! Linux-specific file operations and their fallbacks on other systems. Syncing needs no special
+//! case, because on macOS the standard library uses `F_FULLFSYNC`, which flushes the device's
+//! cache.
 
 use std::fs;
 use std::io;
@@ -31,13 +32,13 @@ pub(crate) fn file_id(path: &Path) -> io::Result<FileId> {
     Ok(FileId { inode, created: created.unwrap_or(Duration::ZERO) })
 }
 
-/// Has the next reads of a file, or of its first `bytes`, come from the disk.
+/// Evicts a file, or its first `bytes`, from the page cache, so that the next reads go to the disk.
 #[cfg(target_os = "linux")]
 pub(crate) fn drop_cache(file: &fs::File, bytes: Option<NonZeroU64>) -> io::Result<()> {
     Ok(rustix::fs::fadvise(file, 0, bytes, rustix::fs::Advice::DontNeed)?)
 }
 
-/// They may come from memory, and then say nothing of the disk.
+/// Does nothing. Later reads may come from the page cache, and then do not verify the data on disk.
 #[cfg(not(target_os = "linux"))]
 pub(crate) fn drop_cache(_: &fs::File, _: Option<NonZeroU64>) -> io::Result<()> {
     Ok(())
@@ -46,7 +47,7 @@ pub(crate) fn drop_cache(_: &fs::File, _: Option<NonZeroU64>) -> io::Result<()> 
 #[cfg(target_os = "linux")]
 pub(crate) use crate::read_ahead::ReadAhead;
 
-/// Each read waits for the disk on its own.
+/// A fallback without read-ahead, in which each read waits for the disk separately.
 #[cfg(not(target_os = "linux"))]
 #[derive(Debug, Default)]
 pub(crate) struct ReadAhead;
@@ -58,8 +59,9 @@ impl ReadAhead {
     }
 }
 
-/// Opens a file again with `O_DIRECT`, if its file system reports that it writes single sectors.
-/// A successful `open` is no evidence: btrfs, for example, passes such writes to the page cache.
+/// Reopens a file with `O_DIRECT`, if its file system reports support for direct writes of single
+/// sectors. A successful `open` does not prove that: btrfs, for example, falls back to the page
+/// cache for such writes.
 #[cfg(target_os = "linux")]
 pub(crate) fn open_direct(file: &fs::File) -> io::Result<fs::File> {
     use rustix::fs::{AtFlags, Mode, OFlags, StatxFlags};
@@ -100,7 +102,7 @@ pub(crate) fn fill_holes(_: &dyn crate::disk::File, _: &fs::File) -> io::Result<
 #[cfg(target_os = "linux")]
 pub(crate) use crate::mapped_file::FileMap;
 
-/// No other system says beforehand whether a page can be read, so `pread` reads everything.
+/// Other systems cannot check in advance that a mapped page is readable, so all reads use `pread`.
 #[cfg(not(target_os = "linux"))]
 #[derive(Debug, Default)]
 pub(crate) struct FileMap;

@@ -190,7 +190,7 @@ impl CreateSegment {
         let result = self.write(&temporary).map_err(|error| {
             CreateSegmentError::File(Failure::new("create the segment", path, error))
         });
-        let result = result.and_then(|spare| self.give_name(&temporary, spare));
+        let result = result.and_then(|spare| self.rename_durably(&temporary, spare));
         if result.is_err() {
             // The removal is best effort, because recovery removes all temporary files.
             let _ = self.disk.remove(&temporary);
@@ -213,7 +213,7 @@ impl CreateSegment {
         Ok(PreparedSegment { sequence, file: file.into(), path: path.into(), capacity })
     }
 
-    fn give_name(
+    fn rename_durably(
         &self,
         temporary: &str,
         spare: PreparedSegment,

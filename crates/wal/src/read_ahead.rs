@@ -54,7 +54,7 @@ struct State {
 
 #[derive(Debug, Default)]
 struct Misses {
-    /// The number since the last load.
+    /// The number of misses since the last load.
     count: u32,
     loads: u32,
     is_queued: bool,
@@ -87,7 +87,8 @@ impl ReadAhead {
         fadvise(&file, offset, Some(bytes), Advice::WillNeed)?;
         let probe =
             preadv2(&file, &mut [IoSliceMut::new(&mut [0])], offset, ReadWriteFlags::NOWAIT);
-        // A file system that cannot tell gets every announcement, and no load.
+        // If the file system cannot report cache misses, every read is announced and the file is
+        // never loaded as a whole.
         if probe.is_err_and(|error| error != Errno::AGAIN) {
             lock(&self.0).files.remove(name);
         }

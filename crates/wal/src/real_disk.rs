@@ -1,7 +1,7 @@
-//! The disk of the operating system: plain files, `pwrite`, `fdatasync`, `flock`.
+//! The [`Disk`] implementation for a real file system, based on `pwrite`, `fdatasync` and `flock`.
 //!
-//! What is stored concerns its owner alone, whatever the umask says: new directories have the mode
-//! 0700 and new files 0600. Those that are there keep their modes.
+//! New directories get mode 0700 and new files mode 0600, so that only their owner can access them
+//! even with a permissive umask. Existing files and directories keep their modes.
 
 use std::fs;
 use std::io;
@@ -17,19 +17,19 @@ use crate::copy_on_write::{unshare, write_in_place};
 use crate::disk::{Disk, File, FileId, Lock};
 use crate::platform;
 
-/// The mode of new directories: all that their owner may do, and nothing for others.
+/// The mode of new directories, which gives access only to the owner.
 const DIRECTORY_MODE: u32 = 0o700;
 
 /// The mode of new files.
 const FILE_MODE: u32 = 0o600;
 
-/// How much of a large file is given back at a time. Where the file system tells the device what is
-/// free (`discard`), every sync waits for the device to take note of all that was freed at once: a
-/// removed segment of 64 MiB may cost a tenth of a second.
+/// The number of bytes of a removed file that are freed in one step. On a file system that is
+/// mounted with `discard`, a sync waits until the device has discarded all blocks that were just
+/// freed. That can take 100 ms for a 64 MiB segment.
 const FREED_BYTES_MAX: u64 = 4 * 1024 * 1024;
 
-/// A reader keeps at most this many files open, and at most this part of the process's limit. A
-/// server leaves the same number free when it limits its connections.
+/// A reader keeps at most this many files open, and at most `1 / IDLE_FILES_DIVISOR` of the
+/// process's descriptor limit. A server reserves the same number when it limits its connections.
 const IDLE_FILES_MAX: u64 = 256;
 const IDLE_FILES_DIVISOR: u64 = 8;
 
@@ -37,7 +37,7 @@ const IDLE_FILES_DIVISOR: u64 = 8;
 #[derive(Debug)]
 pub struct RealDisk {
     path: PathBuf,
-    /// Kept open, because only an fsync of the directory makes names durable.
+    /// The open directory. Changes to its entries are durable only after an `fsync` of it.
     directory: fs::File,
     read_ahead: platform::ReadAhead,
 }
@@ -52,8 +52,8 @@ impl RealDisk {
     }
 }
 
-/// Creates `path` and its missing parents, each made durable in its own parent: a directory whose
-/// name is lost takes everything in it along.
+/// Creates `path` and its missing parents, and syncs the parent of each. If a crash lost the entry
+/// of a directory, all files in that directory would be lost too.
 fn create_directories(path: &Path) -> io::Result<()> {
     if path.as_os_str().is_empty() || path.is_dir() {
         return Ok(());
@@ -74,10 +74,10 @@ fn create_directories(path: &Path) -> io::Result<()> {
     fs::File::open(parent)?.sync_all()
 }
 
-/// Creates a directory that only its owner may enter.
+/// Creates a directory that only its owner can access.
 fn create_private_directory(path: &Path) -> io::Result<()> {
     fs::DirBuilder::new().mode(DIRECTORY_MODE).create(path)?;
-    // A umask that is meant for files takes away the owner's right to enter a directory.
+    // A umask that is meant for files, such as 0177, clears the owner's search permission.
     let permissions = fs::metadata(path)?.permissions();
     if permissions.mode() & DIRECTORY_MODE != DIRECTORY_MODE {
         fs::set_permissions(path, fs::Permissions::from_mode(DIRECTORY_MODE))?;
@@ -85,15 +85,16 @@ fn create_private_directory(path: &Path) -> io::Result<()> {
     Ok(())
 }
 
-/// Options for a file that may not be there yet.
+/// The options for opening a file that may have to be created.
 fn new_file_options() -> fs::OpenOptions {
     let mut options = fs::OpenOptions::new();
     options.read(true).write(true).mode(FILE_MODE);
     options
 }
 
-/// Cuts a file down to nothing, unless it has a name still: then it is somebody's copy. Each sync
-/// ends what the file system would else gather.
+/// Truncates an unlinked file to zero length in steps. Each step is synced, so that the file system
+/// does not free all blocks in one journal commit. A file that still has a hard link, for example
+/// from a backup, is left unchanged.
 pub fn free_gradually(file: &fs::File) -> io::Result<()> {
     let about = file.metadata()?;
     let mut left = if about.nlink() == 0 { about.len() } else { 0 };
@@ -178,7 +179,8 @@ impl Disk for RealDisk {
         let directory = &self.directory;
         let flags = RenameFlags::NOREPLACE;
         match renameat_with(directory, from, directory, to, flags) {
-            // Some file systems know only the older way to take a name that must be free.
+            // Some file systems do not support `RENAME_NOREPLACE`. Creating a hard link also fails
+            // if the target exists.
             Err(Errno::INVAL | Errno::NOSYS | Errno::OPNOTSUPP) => {
                 fs::hard_link(self.path.join(from), self.path.join(to))?;
                 fs::remove_file(self.path.join(from))
@@ -194,11 +196,11 @@ impl Disk for RealDisk {
     fn remove_gradually(&self, name: &str) -> io::Result<()> {
         let file = fs::OpenOptions::new().write(true).open(self.path.join(name));
         self.remove(name)?;
-        // The name is gone for good first: a power cut may bring back one that is not, and then all
-        // that it stood for must be there. An error is told once to each handle, and those who sync
-        // names of their own must not miss it.
+        // The unlink must be durable before the truncation, or a power failure could restore the
+        // name of a truncated file. The sync uses a new descriptor because an error is reported
+        // only once per descriptor, and callers of `Disk::sync` must not miss it.
         let is_gone = fs::File::open(&self.path).and_then(|directory| directory.sync_all());
-        // What cannot be freed here is free when the last one closes it.
+        // After a failure, the space is freed when the last descriptor of the file is closed.
         let _ = is_gone.and(file).and_then(|file| free_gradually(&file));
         Ok(())
     }
@@ -240,14 +242,14 @@ impl Disk for RealDisk {
     }
 }
 
-/// A file that is unlocked when it is dropped. To close it is not enough: a process that this one
-/// is just starting has it open too, until it runs its program.
+/// A file that is explicitly unlocked when it is dropped. Closing it is not enough, because a child
+/// process shares the descriptor, and therefore the lock, between `fork` and `exec`.
 #[derive(Debug)]
 pub(crate) struct LockedFile(pub(crate) fs::File);
 
 impl Drop for LockedFile {
     fn drop(&mut self) {
-        // It is closed next, which unlocks it as well, if later.
+        // If this fails, the lock is released when the last descriptor is closed.
         let _ = self.0.unlock();
     }
 }
@@ -326,7 +328,7 @@ impl File for RealFile {
 
     fn release_cache_before(&self, offset: u64) {
         if let Some(bytes) = std::num::NonZeroU64::new(offset) {
-            // Nothing is lost if the pages stay.
+            // This is only a hint, so a failure is harmless.
             let _ = platform::drop_cache(&self.file, Some(bytes));
         }
     }
@@ -355,7 +357,7 @@ mod tests {
     fn what_is_new_is_for_its_owner_alone_and_what_is_there_keeps_its_mode() {
         let mode = |path: &Path| fs::metadata(path).unwrap().permissions().mode() & 0o777;
         let directory = tempfile::tempdir().unwrap();
-        // As every version before modes were set has left it.
+        // Earlier versions created directories and files with the default modes.
         let old = directory.path().join("old");
         fs::create_dir(&old).unwrap();
         fs::write(old.join("00.log"), "entries").unwrap();
@@ -376,7 +378,7 @@ mod tests {
         assert_eq!([mode(&old), mode(&old.join("00.log"))], [0o755, 0o644]);
     }
 
-    /// As it has a process between `fork` and `exec`.
+    /// The cloned descriptor simulates a child process between `fork` and `exec`.
     #[test]
     fn a_lock_ends_though_somebody_else_has_its_file_open() {
         let directory = tempfile::tempdir().unwrap();

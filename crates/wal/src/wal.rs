@@ -120,7 +120,7 @@ impl Wal {
         remove_temporaries(&*disk)?;
         let log_id = match options.log_id {
             Some(log_id) => log_id,
-            None => draw_log_id(&*disk)?,
+            None => generate_log_id(&*disk)?,
         };
         let sequence = 1;
         let seed = Seed::new(log_id, sequence);
@@ -370,7 +370,7 @@ pub(crate) fn remove_temporaries(disk: &dyn Disk) -> Result<(), Failure> {
     Ok(())
 }
 
-fn draw_log_id(disk: &dyn Disk) -> Result<LogId, Failure> {
+fn generate_log_id(disk: &dyn Disk) -> Result<LogId, Failure> {
     let mut bytes = [0; 16];
     getrandom::fill(&mut bytes).map_err(|error| {
         Failure::new("generate a log id for", disk.path(""), io::Error::other(error.to_string()))

@@ -1,9 +1,9 @@
-//! What a power cut may do, and dice that decide it from a seed.
+//! The possible outcomes of a power failure, and their pseudorandom selection from a seed.
 
 use super::inode::SECTOR_BYTES;
 use super::random::Random;
 
-/// Something that is not durable when the power goes.
+/// A change that is not durable at the time of a power failure.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Pending {
     /// The length of a file.
@@ -12,50 +12,51 @@ pub enum Pending {
         path: String,
         /// Its durable length.
         before: u64,
-        /// Its length now.
+        /// Its current length.
         after: u64,
     },
     /// A sector of a file.
     Sector {
         /// The file.
         path: String,
-        /// Counted from the beginning of the file.
+        /// The zero-based number of the sector in the file.
         number: u64,
-        /// It held only zeros, so it may be torn or garbled.
+        /// Whether the sector contained only zeros, in which case it may be torn or garbled.
         is_blank: bool,
     },
     /// A created, renamed or removed file.
     Name {
-        /// The file; its new name if it was renamed.
+        /// The path of the file, or its new path if it was renamed.
         path: String,
     },
 }
 
-/// What becomes of something pending.
+/// The outcome of a [`Pending`] change in a crash.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Fate {
-    /// It reached the medium.
+    /// The change persists.
     Keep,
-    /// The medium has what it had before.
+    /// The change is lost, and the previous state remains.
     Lose,
-    /// Only the first bytes of the sector reached the medium. Counts as lost if it was not blank.
+    /// Only a prefix of the sector persists. If the sector was not blank, the write is lost
+    /// instead.
     Tear {
-        /// How many.
+        /// The length of the prefix.
         bytes: u16,
     },
-    /// The sector holds something else. Counts as lost if it was not blank.
+    /// The sector contains garbage. If the sector was not blank, the write is lost instead.
     Garble {
-        /// What.
+        /// The seed that generates the garbage.
         seed: u64,
     },
 }
 
-/// What a crash did.
+/// The number of pending changes with each outcome in a crash.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Crash {
-    /// Pending things that reached the medium.
+    /// The changes that persisted.
     pub kept: u64,
-    /// Pending things that did not.
+    /// The changes that were lost.
     pub lost: u64,
     /// Sectors that were torn or garbled.
     pub mangled: u64,
@@ -73,61 +74,61 @@ pub(super) fn garbage(seed: u64) -> [u8; SECTOR_BYTES as usize] {
     sector
 }
 
-/// How one power cut treats what is pending. A mix of all at once would rarely lose everything or
-/// nothing, and those are the cases that find most.
+/// The strategy by which one crash resolves pending changes. Independent random choices would
+/// rarely lose all changes or none, and those cases find the most bugs.
 #[derive(Clone, Copy, Debug)]
-enum Temper {
+enum CrashStrategy {
     LoseAll,
     KeepAll,
-    /// Each thing on its own.
+    /// Keeps or loses each change independently.
     Mix,
-    /// Each on its own, and sectors may be torn or garbled.
+    /// Like `Mix`, but blank sectors may also be torn or garbled.
     Mangle,
-    /// All up to some point, and nothing behind it.
+    /// Keeps the first few changes and loses the rest.
     Prefix,
 }
 
-/// Decides fates from a seed.
+/// Chooses the outcome of each pending change from a seed.
 #[derive(Clone, Debug)]
-pub(super) struct Dice {
+pub(super) struct FateGenerator {
     random: Random,
-    temper: Temper,
+    strategy: CrashStrategy,
     left_to_keep: u64,
 }
 
-impl Dice {
-    pub(super) fn new(seed: u64) -> Dice {
+impl FateGenerator {
+    pub(super) fn new(seed: u64) -> FateGenerator {
         let mut random = Random::new(seed);
-        let temper = match random.draw() % 8 {
-            0 => Temper::LoseAll,
-            1 => Temper::KeepAll,
-            2 | 3 => Temper::Mix,
-            4 | 5 => Temper::Mangle,
-            _ => Temper::Prefix,
+        let strategy = match random.draw() % 8 {
+            0 => CrashStrategy::LoseAll,
+            1 => CrashStrategy::KeepAll,
+            2 | 3 => CrashStrategy::Mix,
+            4 | 5 => CrashStrategy::Mangle,
+            _ => CrashStrategy::Prefix,
         };
         let left_to_keep = random.draw() % 8;
-        Dice { random, temper, left_to_keep }
+        FateGenerator { random, strategy, left_to_keep }
     }
 
     pub(super) fn fate(&mut self, pending: &Pending) -> Fate {
         let roll = self.random.draw();
         let coin = if roll & 1 == 0 { Fate::Keep } else { Fate::Lose };
-        match self.temper {
-            Temper::LoseAll => Fate::Lose,
-            Temper::KeepAll => Fate::Keep,
-            Temper::Mix => coin,
-            Temper::Mangle => match (pending, roll >> 1 & 3) {
+        match self.strategy {
+            CrashStrategy::LoseAll => Fate::Lose,
+            CrashStrategy::KeepAll => Fate::Keep,
+            CrashStrategy::Mix => coin,
+            CrashStrategy::Mangle => match (pending, roll >> 1 & 3) {
                 (Pending::Sector { is_blank: true, .. }, 0) => {
                     Fate::Tear { bytes: (roll >> 8 & 0x1ff) as u16 }
                 }
                 (Pending::Sector { is_blank: true, .. }, 1) => Fate::Garble { seed: roll },
                 _ => coin,
             },
-            Temper::Prefix if self.left_to_keep > 0 => {
+            CrashStrategy::Prefix if self.left_to_keep > 0 => {
                 self.left_to_keep = self.left_to_keep.saturating_sub(1);
                 Fate::Keep
             }
-            Temper::Prefix => Fate::Lose,
+            CrashStrategy::Prefix => Fate::Lose,
         }
     }
 }

@@ -1,10 +1,9 @@
-//! Faults that are armed beforehand and strike at a chosen operation, and the count and record of
-//! all operations.
+//! Fault injection at a chosen operation, and the counting and recording of all operations.
 
 use std::collections::BTreeMap;
 use std::io;
 
-/// What a program asked of the disk.
+/// The kind of a disk operation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum OperationKind {
     /// Listing a directory.
@@ -23,7 +22,7 @@ pub enum OperationKind {
     Lock,
     /// Opening or creating a subdirectory.
     Subdirectory,
-    /// Asking for free space.
+    /// Querying the free space.
     Room,
     /// Reading from a file.
     Read,
@@ -33,41 +32,42 @@ pub enum OperationKind {
     SyncData,
     /// fsync.
     SyncAll,
-    /// Asking for a length.
+    /// Querying the length of a file.
     Len,
-    /// Cutting or extending a file.
+    /// Truncating or extending a file.
     SetLen,
-    /// Forgetting cached pages.
+    /// Evicting a file from the page cache.
     DropCache,
 }
 
-/// One remembered operation.
+/// A recorded operation.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Operation {
-    /// What was asked.
+    /// The kind of the operation.
     pub kind: OperationKind,
-    /// Of which file or directory.
+    /// The path of the file or directory.
     pub path: String,
-    /// Where in the file.
+    /// The offset in the file.
     pub offset: u64,
-    /// How many bytes.
+    /// The length in bytes.
     pub bytes: u64,
 }
 
-/// How an operation goes wrong.
+/// A fault that can be injected into an operation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Fault {
-    /// It fails with this error of the operating system. A sync that fails leaves pages that count
-    /// as clean and are not durable: the next sync succeeds and helps nothing.
+    /// The operation fails with this OS error code. As on Linux, a failed sync marks the dirty
+    /// pages as clean, so the next sync succeeds without making them durable. `EINTR` leaves them
+    /// dirty.
     Error(i32),
-    /// A read or a write that does at most this many bytes.
+    /// A read or write transfers at most this many bytes.
     Short(usize),
-    /// A write that says it was done and was not.
+    /// A write reports success but has no effect.
     LoseWrite,
-    /// A write that lands this many bytes further on.
+    /// A write goes to an offset that is this many bytes too high.
     Misdirect(u64),
-    /// The power goes while the operation runs: a write is pending, a sync has done nothing, and
-    /// every later operation fails until [`SimDisk::crash`](super::SimDisk::crash).
+    /// The power fails during the operation. A write is applied but not synced, and a sync has no
+    /// effect. This and all later operations fail until [`SimDisk::crash`](super::SimDisk::crash).
     PowerOff,
 }
 
@@ -87,7 +87,7 @@ struct Armed {
     fault: Fault,
 }
 
-/// What is armed and what was counted.
+/// The injected faults and the operation statistics of a medium.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Faults {
     armed: Vec<Armed>,
@@ -133,7 +133,7 @@ impl Faults {
         count
     }
 
-    /// Something did not fit.
+    /// Counts an operation that was rejected or shortened for lack of space.
     pub(super) fn note_refused(&mut self) {
         self.refused = self.refused.saturating_add(1);
     }
@@ -154,7 +154,7 @@ impl Faults {
         self.record.clone().unwrap_or_default()
     }
 
-    /// Counts an operation and says what goes wrong with it.
+    /// Counts an operation, and returns the fault that it triggers, if any.
     pub(super) fn strike(
         &mut self,
         kind: OperationKind,

@@ -1,5 +1,4 @@
-//! One simulated file: what a program reads, and for every sector that is not durable yet what
-//! the medium held before.
+//! A simulated file: its current contents, and the durable contents of every unsynced sector.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -7,7 +6,7 @@ use std::ops::Range;
 
 use super::crash::{Fate, Pending, garbage};
 
-/// The unit that reaches the medium as a whole or not at all.
+/// The size of a sector, which is the unit of atomic writes.
 pub const SECTOR_BYTES: u64 = 512;
 
 type Sector = [u8; SECTOR_BYTES as usize];
@@ -19,7 +18,8 @@ type Damaged = BTreeMap<u64, u8>;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum State {
     Dirty,
-    /// A sync of it failed: it counts as clean, is still read from memory, and is not durable.
+    /// A sync of the sector failed. It is marked clean and is still read from the cache, but it is
+    /// not durable.
     Abandoned,
 }
 
@@ -42,7 +42,7 @@ pub(super) struct Inode {
     damaged: Damaged,
 }
 
-/// Copies as much as both hold.
+/// Copies as many bytes as fit in both slices, and returns their number.
 fn copy(target: &mut [u8], source: &[u8]) -> usize {
     let count = target.len().min(source.len());
     if let (Some(target), Some(source)) = (target.get_mut(..count), source.get(..count)) {
@@ -86,8 +86,8 @@ impl Inode {
         sector
     }
 
-    /// Remembers what the medium holds of the sectors of a stretch that is about to change.
-    /// The change replaces all damage in that range.
+    /// Saves the durable contents of the sectors in `begin..end` before that range is modified. The
+    /// modification replaces all damage in the range.
     fn touch(&mut self, begin: u64, end: u64) {
         for number in begin / SECTOR_BYTES..end.div_ceil(SECTOR_BYTES) {
             let before = self.sector(number);
@@ -101,7 +101,7 @@ impl Inode {
         self.damaged.retain(|offset, _| !(begin..end).contains(offset));
     }
 
-    /// Fails if a part of a sector is to be written whose rest cannot be read.
+    /// Writes `buffer` at `offset`. A partial write of an unreadable sector fails.
     pub(super) fn write(&mut self, buffer: &[u8], offset: u64) -> io::Result<()> {
         let end = offset.saturating_add(buffer.len() as u64);
         for edge in [offset, end] {
@@ -132,12 +132,12 @@ impl Inode {
         self.durable_len = self.len();
     }
 
-    /// A failed sync: the pages are clean now, and the medium does not have them.
+    /// Simulates a failed sync, which marks the dirty pages as clean without making them durable.
     pub(super) fn abandon(&mut self) {
         self.pending.values_mut().for_each(|pending| pending.state = State::Abandoned);
     }
 
-    /// Forgets clean pages: what was abandoned reads as the medium has it.
+    /// Evicts clean pages, so that abandoned sectors revert to their durable contents.
     pub(super) fn drop_cache(&mut self) {
         let pending = std::mem::take(&mut self.pending);
         for (number, sector) in pending {
@@ -155,12 +155,13 @@ impl Inode {
         copy(self.data.get_mut(begin..).unwrap_or_default(), content);
     }
 
-    /// The medium holds all of it: a power cut changes nothing.
+    /// Whether the file has no unsynced changes, so that a crash does not affect it.
     pub(super) fn is_durable(&self) -> bool {
         self.pending.is_empty() && self.durable_len == self.len()
     }
 
-    /// Decides for the length and for every pending sector what the medium has of them.
+    /// Simulates a crash, in which `choose` decides the outcome for the length and for each
+    /// unsynced sector.
     pub(super) fn crash(&mut self, path: &str, choose: &mut dyn FnMut(&Pending) -> Fate) {
         let mut len = self.len();
         if self.durable_len != self.len() {
@@ -205,7 +206,7 @@ impl Inode {
         self.durable_len = self.len();
     }
 
-    /// Changes bytes on the medium, unless they are pending or the same.
+    /// Overwrites durable bytes. Returns `false` if the range is not durable or would not change.
     pub(super) fn damage(&mut self, offset: u64, bytes: &[u8]) -> bool {
         let end = offset.saturating_add(bytes.len() as u64);
         let sectors = offset / SECTOR_BYTES..end.div_ceil(SECTOR_BYTES);

@@ -1,4 +1,4 @@
-//! Directories and files of the simulated medium, and what each operation does to them.
+//! The directories and files of the simulated medium, and the implementation of each operation.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -21,7 +21,7 @@ pub(super) struct InodeId(u64);
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct DirectoryId(u64);
 
-/// A change of names that is not durable yet.
+/// A change to a directory that is not durable yet.
 #[derive(Clone, Debug)]
 enum NameChange {
     Put { name: String, inode: InodeId },
@@ -65,7 +65,7 @@ struct Directory {
     locks: BTreeSet<String>,
 }
 
-/// Everything that a simulated disk holds.
+/// The complete state of a simulated disk.
 #[derive(Clone, Debug)]
 pub(super) struct Medium {
     /// Shared with copies of the medium until either side changes them.
@@ -108,7 +108,7 @@ impl Medium {
         self.generation
     }
 
-    /// Handles from before a crash are dead.
+    /// Fails if the handle was opened before the last crash.
     pub(super) fn check(&self, generation: u64) -> io::Result<()> {
         if generation == self.generation {
             Ok(())
@@ -145,7 +145,7 @@ impl Medium {
         format!("{path}{name}")
     }
 
-    /// Counts an operation on a directory; fails if a fault strikes.
+    /// Counts an operation on a directory, and fails if it triggers a fault.
     fn begin(&mut self, kind: OperationKind, id: DirectoryId, name: &str) -> io::Result<()> {
         let path = if self.faults.is_recording() { self.path(id, name) } else { String::new() };
         let operation = || Operation { kind, path, offset: 0, bytes: 0 };
@@ -155,7 +155,7 @@ impl Medium {
         }
     }
 
-    /// Counts an operation on a file and says what strikes.
+    /// Counts an operation on a file, and returns the fault that it triggers, if any.
     fn begin_file(
         &mut self,
         kind: OperationKind,
@@ -191,7 +191,8 @@ impl Medium {
         self.directory(id)?.names.get(name).copied().ok_or_else(not_found)
     }
 
-    /// The lookup needs only the kernel's cache, so it counts as no operation and meets no fault.
+    /// A real lookup needs only the kernel's cache, so this is not counted as an operation and
+    /// triggers no fault.
     pub(super) fn file_id(&mut self, id: DirectoryId, name: &str) -> io::Result<FileId> {
         let InodeId(inode) = *self.directory(id)?.names.get(name).ok_or_else(not_found)?;
         Ok(FileId { inode, created: Duration::ZERO })
@@ -353,7 +354,7 @@ impl Medium {
         Ok(())
     }
 
-    /// How much of a write fits: all of it, or as much as there is room for, if any.
+    /// Returns how many bytes of a write fit within the space limit. Fails if none do.
     fn fitting(&mut self, id: InodeId, offset: u64, count: usize) -> io::Result<usize> {
         let Some(room) = self.room else { return Ok(count) };
         let end = offset.saturating_add(count as u64);
@@ -414,7 +415,8 @@ impl Medium {
         Ok(())
     }
 
-    /// Cuts the power. Names are asked about first, then the files that are left.
+    /// Simulates a power failure. It resolves the directory changes first, and then the unsynced
+    /// writes of the files that still exist.
     pub(super) fn crash(&mut self, choose: &mut dyn FnMut(&Pending) -> Fate) -> Crash {
         let mut crash = Crash::default();
         let mut choose = |pending: &Pending| {

@@ -1,17 +1,20 @@
-//! A disk in memory that loses power on demand.
+//! A simulated in-memory disk with fault injection and power failures.
 //!
-//! It keeps apart what has been written and what is durable, for every sector of 512 bytes and for
-//! every name in a directory. A crash decides for each of them whether it reached the medium:
-//! everything that a real disk may do to unsynced writes, and nothing that it may not. It has no
-//! clock, no thread and no randomness but the seeds that it is given, so the same calls give the
-//! same bytes; a whole cluster of them can run side by side.
+//! The disk tracks written and durable state separately, for every 512-byte sector and every
+//! directory entry. A crash decides independently for each unsynced change whether it persists. The
+//! simulation is deterministic: it uses no clock, no threads and no randomness except the given
+//! seeds, so the same calls produce the same bytes. Instances are independent, so one process can
+//! simulate a cluster.
 //!
-//! [`SimDisk`] is the medium and outlives crashes. [`SimDisk::disk`] is what a program sees of it,
-//! until the next crash makes that handle useless.
+//! [`SimDisk`] is the storage medium, which survives crashes. [`SimDisk::disk`] returns the handle
+//! that a program uses, which is valid until the next crash.
 //!
-//! The model of a power cut: a sector that holds durable bytes is afterwards as before or as
-//! written, whole. One that holds nothing but zeros may also be torn, or hold garbage. Each change
-//! of a name happened or did not; a rename is never half done.
+//! # Crash model
+//!
+//! - A write to a sector with nonzero durable contents is atomic: after a crash, the sector has
+//!   either its old or its new contents.
+//! - A sector that contained only zeros may also be torn or contain garbage.
+//! - Each unsynced creation, rename or removal is either applied or lost. A rename is atomic.
 
 mod crash;
 mod fault;
@@ -34,7 +37,7 @@ pub use inode::SECTOR_BYTES;
 use medium::{DirectoryId, InodeId, Medium};
 pub use random::Random;
 
-/// A simulated medium. Clones are handles to the same one.
+/// A simulated storage medium. Clones refer to the same medium.
 #[derive(Clone, Debug)]
 pub struct SimDisk {
     shared: Arc<Mutex<Medium>>,
@@ -47,7 +50,7 @@ impl Default for SimDisk {
 }
 
 impl SimDisk {
-    /// An empty medium without a limit of space.
+    /// Creates an empty medium with unlimited space.
     ///
     /// With the feature `sim-capacity`, a write panics if the files would exceed 256 MiB. Removed
     /// files count until the next crash, because they stay in memory.
@@ -59,32 +62,34 @@ impl SimDisk {
         locked(&self.shared)
     }
 
-    /// The root directory, as a program sees it until the next crash.
+    /// Returns a handle to the root directory, which is valid until the next crash.
     pub fn disk(&self) -> Arc<dyn Disk> {
         let generation = self.medium().generation();
         let shared = Arc::clone(&self.shared);
         Arc::new(SimDirectory { shared, directory: Medium::ROOT, generation })
     }
 
-    /// An independent copy, with everything that is pending still pending.
+    /// Returns an independent copy. Unsynced changes stay unsynced in the copy, and locks are not
+    /// copied.
     pub fn fork(&self) -> SimDisk {
         let mut medium = self.medium().clone();
         medium.release_locks();
         SimDisk { shared: Arc::new(Mutex::new(medium)) }
     }
 
-    /// Cuts the power; the seed decides what reached the medium.
+    /// Simulates a power failure. `seed` determines which unsynced changes persist.
     pub fn crash(&self, seed: u64) -> Crash {
-        let mut dice = crash::Dice::new(seed);
-        self.medium().crash(&mut |pending| dice.fate(pending))
+        let mut generator = crash::FateGenerator::new(seed);
+        self.medium().crash(&mut |pending| generator.fate(pending))
     }
 
-    /// Cuts the power; `choose` decides what reached the medium.
+    /// Simulates a power failure. `choose` determines the outcome of each unsynced change.
     pub fn crash_with(&self, mut choose: impl FnMut(&Pending) -> Fate) -> Crash {
         self.medium().crash(&mut choose)
     }
 
-    /// Everything whose fate a crash would decide now, in the order in which it would be asked.
+    /// Returns the unsynced changes, in the order in which [`crash_with`](Self::crash_with) would
+    /// pass them to a callback that keeps them all.
     pub fn pending(&self) -> Vec<Pending> {
         let mut asked = Vec::new();
         let mut copy = self.medium().clone();
@@ -95,38 +100,40 @@ impl SimDisk {
         asked
     }
 
-    /// Lets the operation that is `after` further ones away fail in a given way. With a kind only
-    /// operations of that kind are counted.
+    /// Injects `fault` into the operation that follows the next `after` operations. If `kind` is
+    /// set, only operations of that kind are counted and affected.
     pub fn inject(&self, after: u64, kind: Option<OperationKind>, fault: Fault) {
         self.medium().faults.inject(after, kind, fault);
     }
 
-    /// Forgets the faults that have not come up yet.
+    /// Cancels the injected faults that have not triggered yet.
     pub fn clear_faults(&self) {
         self.medium().faults.clear();
     }
 
-    /// How often a fault has struck and was not [taken](Self::take_struck).
+    /// The number of times that `fault` has triggered since the last
+    /// [`take_struck`](Self::take_struck).
     pub fn struck(&self, fault: Fault) -> u64 {
         self.medium().faults.struck(fault)
     }
 
-    /// How often a fault has struck since this was asked last.
+    /// Returns the number of times that `fault` has triggered, and resets that count.
     pub fn take_struck(&self, fault: Fault) -> u64 {
         self.medium().faults.take_struck(fault)
     }
 
-    /// How many writes did not fit, or not as a whole, since this was asked last.
+    /// Returns the number of writes and file extensions that were rejected or shortened for lack of
+    /// space, and resets that count.
     pub fn take_refused(&self) -> u64 {
         self.medium().faults.take_refused()
     }
 
-    /// How many operations have been asked for, of one kind or in all.
+    /// The number of operations so far, either of one kind or in total.
     pub fn count(&self, kind: Option<OperationKind>) -> u64 {
         self.medium().faults.count(kind)
     }
 
-    /// Begins to remember operations, forgetting earlier ones.
+    /// Starts recording operations, and discards any earlier recording.
     pub fn record_operations(&self) {
         self.medium().faults.record();
     }
@@ -136,20 +143,20 @@ impl SimDisk {
         self.medium().faults.recorded()
     }
 
-    /// Lets the two lowest bits of a seed turn off [`File::open_direct`] and
-    /// [`File::can_preallocate`]. A new medium has both.
+    /// Disables [`File::open_direct`] if bit 0 of `seed` is set, and [`File::can_preallocate`] if
+    /// bit 1 is set. A new medium supports both.
     pub fn vary_features(&self, seed: u64) {
         let mut medium = self.medium();
         medium.has_direct_writes = seed & 1 == 0;
         medium.can_preallocate = seed & 2 == 0;
     }
 
-    /// Limits the bytes that all files together may take; `None` lifts the limit.
+    /// Limits the total size of all files. `None` removes the limit.
     pub fn set_room(&self, bytes: Option<u64>) {
         self.medium().set_room(bytes);
     }
 
-    /// The bytes that all files together take.
+    /// The total size of all files.
     pub fn used(&self) -> u64 {
         self.medium().used()
     }
@@ -164,15 +171,17 @@ impl SimDisk {
         self.medium().contents(path)
     }
 
-    /// Changes a file behind everybody's back: rot, a lost write, a wrong write. What was pending
-    /// in it counts as durable now. False if there is no such file.
+    /// Modifies a file out of band, to simulate bit rot or a lost or misdirected write. The file's
+    /// unsynced writes become durable. Returns `false` if the file does not exist.
     pub fn corrupt(&self, path: &str, change: impl FnOnce(&mut Vec<u8>)) -> bool {
         self.medium().corrupt(path, change)
     }
 
-    /// Changes durable bytes behind everybody's back, and leaves alone what is pending elsewhere.
-    /// False, and nothing happens, if there is no such file, it holds no such bytes, some of these
-    /// sectors are pending, or nothing would change.
+    /// Overwrites durable bytes out of band, without affecting unsynced writes to other sectors.
+    ///
+    /// Returns `false` and changes nothing if the file does not exist, the range is beyond its
+    /// durable length, a sector in the range has unsynced writes, or the range already contains
+    /// `bytes`.
     pub fn damage(&self, path: &str, offset: u64, bytes: &[u8]) -> bool {
         self.medium().damage(path, offset, bytes)
     }
@@ -185,19 +194,19 @@ impl SimDisk {
         self.medium().is_damaged(path, &range)
     }
 
-    /// Removes a file behind everybody's back. False if there is no such file.
+    /// Removes a file out of band. Returns `false` if the file does not exist.
     pub fn destroy(&self, path: &str) -> bool {
         self.medium().destroy(path)
     }
 
-    /// Makes a sector of a file unreadable until it is written again as a whole: before a part of
-    /// it is written, the rest would have to be read.
+    /// Makes a sector of a file unreadable until it is completely overwritten. A partial write
+    /// fails too, because it would have to read the rest of the sector.
     pub fn spoil_sector(&self, path: &str, sector: u64) -> bool {
         self.medium().spoil_sector(path, sector)
     }
 }
 
-/// A directory of the medium, as a program sees it.
+/// A program's handle to a directory of the medium.
 #[derive(Debug)]
 struct SimDirectory {
     shared: Arc<Mutex<Medium>>,
@@ -237,7 +246,7 @@ impl Disk for SimDirectory {
         Ok(self.file(inode))
     }
 
-    /// Few, so that tests with few files exceed the limit.
+    /// The limit is low, so that tests with few files exceed it.
     fn idle_files_max(&self) -> usize {
         4
     }
@@ -287,7 +296,7 @@ impl Disk for SimDirectory {
     }
 }
 
-/// Gives its lock back when it is dropped, unless a crash has taken it already.
+/// A guard that releases its lock when it is dropped, unless a crash has already released it.
 #[derive(Debug)]
 struct SimLock {
     shared: Arc<Mutex<Medium>>,
@@ -355,7 +364,7 @@ impl File for SimFile {
 
     fn allocate(&self, bytes: u64) -> io::Result<()> {
         let mut medium = self.medium()?;
-        // Every byte of a file takes space here.
+        // The simulation has no sparse files, so extending a file allocates its space.
         match medium.len(self.inode)? < bytes {
             true => medium.set_len(self.inode, bytes),
             false => Ok(()),

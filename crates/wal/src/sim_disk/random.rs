@@ -1,14 +1,14 @@
-//! The one source of chance of this crate's simulations and tests: small, fast, and the same
-//! everywhere, so that a seed stands for one story.
+//! The pseudorandom number generator of this crate's simulations and tests. It produces the same
+//! sequence on every platform, so a seed reproduces a run.
 
-/// A generator of numbers that all follow from its seed (splitmix64).
+/// A deterministic pseudorandom number generator (SplitMix64).
 #[derive(Clone, Debug)]
 pub struct Random {
     state: u64,
 }
 
 impl Random {
-    /// A generator for one story.
+    /// Creates a generator from a seed.
     pub fn new(seed: u64) -> Random {
         Random { state: seed }
     }
@@ -22,12 +22,12 @@ impl Random {
         mixed ^ (mixed >> 31)
     }
 
-    /// A number below `limit`, or zero if the limit is.
+    /// A number in `0..limit`, or zero if `limit` is zero.
     pub fn below(&mut self, limit: u64) -> u64 {
         self.draw().checked_rem(limit).unwrap_or(0)
     }
 
-    /// A number of `0..=last`, with the ends more likely than the middle.
+    /// A number in `0..=last`, biased toward both bounds.
     pub fn edge(&mut self, last: u64) -> u64 {
         match self.below(4) {
             0 => 0,

@@ -1,6 +1,6 @@
-//! Segments whose every checksum is right and whose records are nonsense: what a bug, or someone
-//! with access to the disk, could write. Opening and reading them must end in an answer, never in
-//! a panic.
+//! Fuzzes recovery with segments that have valid checksums but inconsistent records, as a bug or an
+//! attacker with disk access could write them. Opening and reading such a log must succeed or
+//! return an error, and must never panic.
 
 use std::collections::VecDeque;
 use std::ops::ControlFlow;
@@ -22,7 +22,8 @@ use crate::wal::Wal;
 const CAPACITY: u64 = 4096;
 const LOG: LogId = LogId(3);
 
-/// Small numbers, so that nonsense is often almost right, and the largest ones.
+/// Generates mostly small numbers, so that records are often almost valid, and occasionally the
+/// largest ones, to provoke overflows.
 fn number() -> impl Strategy<Value = u64> {
     prop_oneof![60 => 0..4_u64, 1 => Just(u64::MAX), 1 => Just(u64::MAX - 1)]
 }
@@ -60,7 +61,7 @@ fn row() -> impl Strategy<Value = Row> {
     ]
 }
 
-/// How far a batch is nonsense.
+/// The header field of a batch that is deliberately wrong, if any.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Lie {
     None,
@@ -118,14 +119,14 @@ fn forged_segment() -> impl Strategy<Value = ForgedSegment> {
     )
 }
 
-/// What the end of one segment hands to the next.
+/// The link and the CRC with which the next segment continues this one.
 #[derive(Clone, Copy, Default)]
 struct Handover {
     link: Option<Link>,
     crc: u32,
 }
 
-/// Counts rows as recovery would, so that most of the nonsense gets as far as possible.
+/// Applies rows as recovery would, so that forged segments pass as many checks as possible.
 fn count(log_state: &mut SegmentState, rows: &[Row], sequence: u64) {
     for row in rows {
         match row {
@@ -191,7 +192,7 @@ fn forge(segments: &[ForgedSegment]) -> SimDisk {
     let mut handover = Handover::default();
     for (sequence, segment) in (1..).zip(segments) {
         let mut segment = segment.clone();
-        // The last one of an honest log is not sealed.
+        // The last segment of a valid log is not sealed.
         segment.is_sealed &= sequence < segments.len() as u64;
         let file = disk.create(&segment_name(sequence)).unwrap();
         let bytes;
@@ -203,8 +204,8 @@ fn forge(segments: &[ForgedSegment]) -> SimDisk {
     medium
 }
 
-/// Asks an opened log everything.
-fn question(wal: &mut Wal) {
+/// Exercises the read and write operations of an opened log.
+fn exercise(wal: &mut Wal) {
     let (start, last) = (wal.log_start().index, wal.last().index);
     let end = last.min(start.saturating_add(20));
     for index in start..=end {
@@ -253,7 +254,7 @@ proptest! {
         prop_assert_eq!(extraction.map(Result::unwrap).count() as u64, announced);
         drop(inspector);
         if let Ok((mut wal, _)) = Wal::open(medium.disk(), options.clone(), check) {
-            question(&mut wal);
+            exercise(&mut wal);
             drop(wal);
             let _ = Wal::open(medium.disk(), options, check);
         }

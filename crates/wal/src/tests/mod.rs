@@ -1,3 +1,3 @@
-//! Tests that need the inside of the crate.
+//! Tests that need access to private items of the crate.
 
 mod forged;
