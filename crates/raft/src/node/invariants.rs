@@ -36,7 +36,7 @@ impl std::hash::Hash for LastSeen {
 
 impl Node {
     pub(super) fn assert_invariants(&mut self) {
-        self.assert_nothing_goes_back();
+        self.assert_monotonic();
         let (applied, commit) = (self.applied, self.commit);
         let (durable, last) = (self.durability.durable(), self.log.last());
         let start = self.log.start().index;
@@ -69,7 +69,7 @@ impl Node {
         );
     }
 
-    fn assert_nothing_goes_back(&mut self) {
+    fn assert_monotonic(&mut self) {
         let LastSeen { hard_state: before, commit, applied } = self.last_seen;
         assert!(
             commit <= self.commit && applied <= self.applied,

@@ -408,7 +408,7 @@ impl Node {
         // Messages that became obsolete during the write are dropped: those of an earlier term, and
         // the requests of a campaign that has ended.
         let role = self.role();
-        let is_of_use = |it: &Envelope| {
+        let is_current = |it: &Envelope| {
             it.term == term
                 && match it.message {
                     Message::VoteRequest { .. } => role == RoleName::Candidate,
@@ -416,7 +416,7 @@ impl Node {
                     _ => true,
                 }
         };
-        self.outbox.extend(released.into_iter().filter(is_of_use));
+        self.outbox.extend(released.into_iter().filter(is_current));
         self.count_own_vote();
         self.advance_commit();
         self.assert_invariants();

@@ -97,24 +97,24 @@ impl PendingReads {
         if let ReadWaiter::Remote { member, boot, counter } = waiter {
             let waiters =
                 self.unconfirmed.iter().flat_map(|batch| &batch.waiters).chain(&self.waiting);
-            let is_late = |other: &ReadWaiter| {
+            let is_as_recent = |other: &ReadWaiter| {
                 matches!(other, ReadWaiter::Remote { member: m, boot: b, counter: c }
                     if *m == member && (*b, *c) >= (boot, counter))
             };
-            if waiters.clone().any(is_late) {
+            if waiters.clone().any(is_as_recent) {
                 return;
             }
             // A new request means that the follower has abandoned its earlier one and would ignore
             // the response. Dropping the earlier request limits the queue to one request per
             // follower, even while no quorum responds.
-            let asks_again = |other: &ReadWaiter| match other {
+            let is_same_follower = |other: &ReadWaiter| match other {
                 ReadWaiter::Remote { member: asker, .. } => *asker == member,
                 ReadWaiter::Local(_) => false,
             };
-            self.waiting.retain(|other| !asks_again(other));
+            self.waiting.retain(|other| !is_same_follower(other));
             self.unconfirmed
                 .iter_mut()
-                .for_each(|batch| batch.waiters.retain(|it| !asks_again(it)));
+                .for_each(|batch| batch.waiters.retain(|it| !is_same_follower(it)));
             self.unconfirmed.retain(|batch| !batch.waiters.is_empty());
         }
         self.waiting.push(waiter);

@@ -162,7 +162,7 @@ impl Node {
             dialed_by_others: BTreeMap::new(),
             record_ticks_left: 0,
             durability: Durability::restore(last.index, hard_state),
-            role: Role::Follower(follower_of_nobody()),
+            role: Role::Follower(initial_follower()),
             repair: Repair::new(corrupt),
             commit: base.index,
             applying: applied,
@@ -205,7 +205,7 @@ impl Node {
 
 /// Returns a follower without a leader. Its timer is a placeholder that `begin_as_follower`
 /// replaces.
-fn follower_of_nobody() -> Follower {
+fn initial_follower() -> Follower {
     Follower {
         leader: None,
         verified: Index(0),

@@ -191,14 +191,14 @@ impl Node {
             Role::Follower(follower) => until(&follower.timer),
             Role::PreCandidate(campaign) | Role::Candidate(campaign) => until(&campaign.timer),
             Role::Leader(leader) => {
-                let news = self.commit == self.log.last().index
+                let is_commit_due = self.commit == self.log.last().index
                     && leader.progress.values().any(|other| other.lacks_commit(self.commit));
                 let heartbeat =
                     self.config.heartbeat_ticks.saturating_sub(leader.heartbeat_elapsed);
                 let transfer = leader.transfer.as_ref();
                 let transfer =
                     transfer.map_or(heartbeat, |it| it.ticks_left(self.config.election_ticks_min));
-                if news { 1 } else { heartbeat.min(transfer) }
+                if is_commit_due { 1 } else { heartbeat.min(transfer) }
             }
         };
         let due = due.min(self.orphaned_proposals.ticks_until_due().unwrap_or(due));

@@ -12,20 +12,20 @@ use super::message::{Envelope, Message};
 use super::types::{COUNTER_MAX, Entry, Index, Member, Position, Term};
 
 /// The maximum amount by which the term of a message may exceed the current term.
-const TERM_LEAP_MAX: u64 = 1 << 32;
+const TERM_GAP_MAX: u64 = 1 << 32;
 
 impl Node {
     /// Checks that a correct server could have sent this message to this server.
     pub(super) fn validate(&self, envelope: &Envelope) -> Result<(), &'static str> {
         check_envelope(envelope, self.config.me)?;
-        self.check_leap(envelope.term)?;
+        self.check_term_gap(envelope.term)?;
         self.check_sizes(&envelope.message)
     }
 
     /// Rejects a term that is too far ahead to be the result of elections. Terms never decrease, so
     /// adopting it could use up the range of terms permanently.
-    fn check_leap(&self, term: Term) -> Result<(), &'static str> {
-        if term.0 > self.hard_state.term.0.saturating_add(TERM_LEAP_MAX) {
+    fn check_term_gap(&self, term: Term) -> Result<(), &'static str> {
+        if term.0 > self.hard_state.term.0.saturating_add(TERM_GAP_MAX) {
             return Err("its term is implausibly far ahead of this server's term");
         }
         Ok(())

@@ -1,5 +1,14 @@
-//! How a server asks to be elected (dissertation 3.4): first whether it would win (a pre-vote,
-//! 9.6), then for the votes of a new term. Also what keeps a server from asking.
+//! The candidate's side of an election (dissertation 3.4).
+//!
+//! 1. When its election timer expires, a server becomes a pre-candidate and requests pre-votes
+//!    (9.6). This changes no durable state, so a server that cannot win disrupts no other server.
+//! 2. With a quorum of pre-votes, it increments its term, votes for itself and becomes a candidate.
+//! 3. Once that term and vote are durable, it sends its vote requests and counts its own vote.
+//! 4. With a quorum of votes, it becomes the leader.
+//!
+//! Each server votes once per term and any two quorums intersect, so a term has at most one leader
+//! (election safety). This also holds across crashes, because no vote is counted before it is
+//! durable.
 
 use crate::node::events::{CampaignBlocker, Event, VoteKind};
 use crate::node::membership::Voter;
@@ -9,7 +18,7 @@ use crate::node::types::{HardState, Index, Member, NodeId, Term};
 use crate::node::{Node, SINGLETON_ELECTION_TICKS};
 use std::collections::BTreeMap;
 
-/// The answer of a voter to a candidate.
+/// A voter's response to a request for a vote or a pre-vote.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(in crate::node) enum VoteAnswer {
     Granted,
@@ -18,7 +27,8 @@ pub(in crate::node) enum VoteAnswer {
 }
 
 impl Node {
-    /// Asks every voter whether it would vote for this server in the next term.
+    /// Becomes a pre-candidate and requests pre-votes for the next term, unless this server may not
+    /// campaign.
     pub(in crate::node) fn start_pre_vote(&mut self) {
         let me = self.config.me;
         if let Some(blocker) = self.campaign_blocker() {
@@ -48,9 +58,14 @@ impl Node {
         self.count_votes();
     }
 
-    /// Campaigns: a new term, the own vote in it, and a request to every voter. Request and own
-    /// vote wait for the disk. A candidate that asked first, crashed, and voted for another in
-    /// the same term could win with the votes it had asked for.
+    /// Becomes a candidate: increments the term, votes for itself and requests the other votes.
+    ///
+    /// The own vote is not counted until it is durable. Otherwise this server could crash, forget
+    /// the vote, and vote for another candidate in the same term.
+    ///
+    /// The requests are held back until the term and the log are durable too. Otherwise this server
+    /// could crash, lose both, and campaign in the same term again. It would then count votes that
+    /// were granted for a log that it no longer has.
     pub(in crate::node) fn start_election(&mut self, reason: CampaignReason) {
         let me = self.config.me;
         let silent_ticks = match &self.role {
@@ -68,7 +83,7 @@ impl Node {
         self.events.push(Event::ElectionStarted { term, silent_ticks, reason, asked });
     }
 
-    /// Sends a request to all other voters; returns their names.
+    /// Sends a request to all other voters, and returns their IDs.
     fn send_to_voters(&mut self, request: &Message) -> Vec<NodeId> {
         let me = self.config.me;
         let voting = self.electorate().voting().map(|voter| voter.member);
@@ -79,9 +94,11 @@ impl Node {
         others.iter().map(|member| member.id).collect()
     }
 
-    /// An answer to this server's own request. A pre-candidate counts pre-votes and a candidate
-    /// counts votes: a pre-vote that arrives late names the very term of the campaign that
-    /// followed it, and promises nothing in it.
+    /// Records a response to this server's campaign.
+    ///
+    /// A pre-candidate counts only pre-votes, and a candidate counts only votes. A delayed pre-vote
+    /// names the same term as the election that follows it, but a voter may grant pre-votes to
+    /// several servers. Counting it as a vote could elect two leaders in one term.
     pub(in crate::node) fn on_vote_answer(
         &mut self,
         from: Member,
@@ -106,11 +123,12 @@ impl Node {
         self.count_votes();
     }
 
-    /// A vote has arrived after the election timeout. If it were ignored, a voter whose disk takes
-    /// that long could never complete a quorum.
+    /// Makes a pre-candidate a candidate again if a vote arrives after its election timed out. If
+    /// late votes were ignored, a voter whose disk is slower than the timeout could never complete
+    /// a quorum.
     ///
-    /// The pre-vote since then has changed neither the term, the vote nor the log of this server,
-    /// so it is in the same state as a candidate whose timeout was longer.
+    /// This is safe because the pre-vote phase changes neither the term, the vote nor the log. The
+    /// server is in the same state as a candidate with a longer timeout.
     fn resume_election(&mut self, voter: Member) {
         if let Role::PreCandidate(campaign) = &mut self.role
             && let Some(votes) = campaign.undecided.take_if(|votes| !votes.contains_key(&voter))
@@ -122,13 +140,13 @@ impl Node {
         }
     }
 
-    /// Whether this server has voted in its term, and that vote cannot be sent or counted yet.
+    /// Whether this server has voted in the current term, and that vote is not durable yet.
     pub(in crate::node) fn is_storing_vote(&self) -> bool {
         let HardState { term, vote } = self.hard_state;
         vote.is_some_and(|vote| !self.durability.is_vote_durable(term, vote))
     }
 
-    /// The own vote counts once it is on the disk.
+    /// Counts a candidate's own vote once it is durable.
     pub(in crate::node) fn count_own_vote(&mut self) {
         let me = self.config.me;
         let durable = self.durability.is_vote_durable(self.hard_state.term, me);
@@ -140,7 +158,11 @@ impl Node {
         }
     }
 
-    /// Moves on when a quorum has said yes. Only voters count.
+    /// Starts the election after a quorum of pre-votes, or becomes the leader after a quorum of
+    /// votes. Responses from servers that are not voters do not count.
+    ///
+    /// A vote that is `GrantedIfUnanimous` counts only if all voters have granted theirs. The
+    /// argument is in `membership::starts`.
     fn count_votes(&mut self) {
         let (Role::PreCandidate(campaign) | Role::Candidate(campaign)) = &self.role else {
             return;
@@ -151,7 +173,8 @@ impl Node {
         let configuration = self.electorate();
         let is_unanimous =
             !configuration.voters().is_empty() && configuration.voting().all(granted);
-        // A lost campaign ends with its timer, as an undecided one does.
+        // A lost campaign is not ended early. Like an undecided one, it is retried when the timer
+        // expires.
         if !(is_unanimous && self.trusts_unanimity() || self.is_won(counts_me)) {
             if is_unanimous {
                 self.request_dials();
@@ -173,7 +196,7 @@ impl Node {
         }
     }
 
-    /// Why this server does not campaign without a leader, if there is a reason.
+    /// Returns the condition that prevents this server from campaigning, if any.
     pub(in crate::node) fn campaign_blocker(&self) -> Option<CampaignBlocker> {
         if let Some(leader) = self.forked_leader {
             return Some(CampaignBlocker::Forked { leader });
@@ -181,7 +204,8 @@ impl Node {
         if !self.may_campaign() {
             return Some(self.missing_qualification());
         }
-        // A leader must be able to send every entry of its log, and to count itself.
+        // A leader must be able to send every entry of its log, and to count its own log toward a
+        // commit.
         if self.repair.is_damaged() {
             return Some(CampaignBlocker::Damaged(self.repair.count()));
         }
@@ -192,7 +216,7 @@ impl Node {
         None
     }
 
-    /// Why this server may not campaign in its configuration or state.
+    /// Returns the reason why `may_campaign` is false.
     fn missing_qualification(&self) -> CampaignBlocker {
         let me = self.config.me;
         let configuration = self.membership.current();
@@ -205,19 +229,24 @@ impl Node {
         }
     }
 
-    /// Whether it is for this server to campaign: it votes, or may be the only one that holds the
-    /// configuration in which it does not. That one's voters then need it to lead until they hold
-    /// it too, although it counts nowhere itself (databendlabs/openraft#2091). One without its
-    /// state could lead nobody anywhere.
+    /// Whether this server's state and configuration allow it to campaign.
+    ///
+    /// A voter may campaign. So may a non-voter whose latest configuration is not known to be
+    /// committed (4.2.2). It may be the only server that has that configuration, and then only its
+    /// log is recent enough to win. It must lead until the voters have the entry, although it
+    /// counts toward no quorum (databendlabs/openraft#2091).
+    ///
+    /// A server without its state machine never campaigns, because it could neither serve clients
+    /// nor send snapshots.
     pub(in crate::node) fn may_campaign(&self) -> bool {
         let has_state =
             !self.snapshots.state_machine_is_missing() && !self.snapshots.is_installing();
-        // The founders agreed on entry 1 before there was a leader.
+        // Entry 1 is the bootstrap configuration, on which all initial members have agreed.
         let is_committed = self.membership.index() <= self.commit.max(Index(1));
         has_state && (self.electorate().is_voter(self.config.me) || !is_committed)
     }
 
-    /// The election timeout is over, but this server may not campaign.
+    /// Restarts the election timer of a server that may not campaign, and reports the reason once.
     pub(in crate::node) fn wait_for_leader(&mut self, blocker: CampaignBlocker) {
         self.follow(None);
         if let Role::Follower(follower) = &mut self.role
@@ -227,6 +256,7 @@ impl Node {
         }
     }
 
+    /// Returns an election timer with a random timeout, which makes split votes rare (3.4).
     pub(in crate::node) fn new_timer(&mut self) -> ElectionTimer {
         let (low, high) = (self.config.election_ticks_min, self.config.election_ticks_max);
         let timeout = if self.is_singleton() {
@@ -238,8 +268,7 @@ impl Node {
         ElectionTimer { elapsed: 0, timeout, fast_retry_ticks: 0 }
     }
 
-    /// Replaces the timeout that the running election timer has drawn. Safety does not depend on
-    /// any timeout.
+    /// Overrides the timeout of the running election timer. Safety does not depend on timing (3.9).
     pub(crate) fn set_election_timeout(&mut self, ticks: u32) {
         match &mut self.role {
             Role::Follower(follower) => follower.timer.timeout = ticks,

@@ -1,29 +1,33 @@
-//! Failover without waiting for the election timeout. A leader that is known to have crashed costs
-//! milliseconds instead.
+//! Failover without waiting for the election timeout. If the leader is known to have crashed, an
+//! election can start within milliseconds.
 //!
-//! A missing heartbeat proves nothing, and neither does a lost connection. But the kernel closes
-//! the connections of a process that ends. If a dial is refused afterwards, or a later start of the
-//! same server answers, this leader sends nothing more in its term. The caller of the node finds
-//! that out. It may also report a leader whose machine no longer accepts connections.
+//! Neither a missed heartbeat nor a lost connection proves a crash. However, the kernel closes the
+//! connections of a process that exits. If an attempt to reconnect is then refused, or reaches a
+//! later start of the same server, the leader will send nothing more in its term. The caller of the
+//! node detects this. It may also report a leader whose host no longer accepts connections.
+//!
+//! A report changes only the election timer and leader stickiness, so safety does not depend on it
+//! (dissertation 3.9).
 
 use crate::node::Node;
 use crate::node::events::Event;
 use crate::node::role::{ElectionTimer, Role};
 use crate::node::types::{Member, Term};
 
-/// Two campaigns after a crash are 1 to so many heartbeats apart.
+/// The maximum interval between two campaigns after a crash, in heartbeats. The minimum is one.
 const FAST_RETRY_HEARTBEATS_MAX: u32 = 3;
 
 impl Node {
-    /// The process that led `term` as `leader` has ended or is unreachable. A connection that broke
-    /// is not enough evidence. A wrong report is safe, but can cause a needless election.
+    /// Reports that `leader`, the leader of `term`, has exited or is unreachable. A broken
+    /// connection alone is not enough evidence. A false report is safe, but can cause an
+    /// unnecessary election.
     ///
-    /// This server drops that leader, and asks for pre-votes after a random part of a heartbeat:
-    /// followers that all asked at once would split the vote. Voters that do not know of the crash
-    /// refuse, so it asks again every one to three heartbeats.
+    /// This server stops following that leader, and requests pre-votes after a random fraction of a
+    /// heartbeat interval. The delay keeps the followers from splitting the vote. Voters that have
+    /// not noticed the crash yet refuse, so the server retries every one to three heartbeats.
     pub fn on_leader_crashed(&mut self, leader: Member, term: Term) {
-        // The report may be about a term that is over. A later leader is not concerned, even if it
-        // is the same server.
+        // A report about an earlier term says nothing about the current leader, even if that is the
+        // same server.
         if term != self.hard_state.term || self.last_leader != Some((leader, term)) {
             return;
         }
@@ -33,7 +37,7 @@ impl Node {
                 self.events.push(Event::LeaderCrashed { leader: leader.id, term });
                 self.abandon_leader(timer);
             }
-            // This server had given that leader up already.
+            // This server has already stopped following that leader.
             Role::Follower(follower) => follower.timer = timer,
             Role::PreCandidate(campaign) => campaign.timer = timer,
             Role::Candidate(_) | Role::Leader(_) => {}
@@ -54,7 +58,7 @@ impl Node {
 
     fn fast_timer(&mut self) -> ElectionTimer {
         let mut timer = self.new_timer();
-        // A server that yields to others does not hurry.
+        // A server that lets others campaign first keeps its long timeout.
         if self.yield_ticks() == 0 {
             let wait = self.random.between(1, self.config.heartbeat_ticks);
             timer.timeout = timer.timeout.min(wait);
@@ -63,11 +67,11 @@ impl Node {
         timer
     }
 
-    /// The time until the next campaign: an election timeout, or far less after a crash of the
-    /// leader.
+    /// Returns the timer for the next campaign: a normal election timeout, or a much shorter one
+    /// after a leader crash.
     ///
-    /// Fast retries end after the longest election timeout. Where a disk or a link takes longer
-    /// than a few heartbeats, fast campaigns only disturb each other.
+    /// Fast retries stop after the maximum election timeout. If a disk or a link takes longer than
+    /// a few heartbeats, each retry would only interrupt the previous election.
     pub(in crate::node) fn next_timer(&mut self) -> ElectionTimer {
         let fast_retry_ticks = match &self.role {
             Role::Follower(follower) => follower.timer.fast_retry_ticks,

@@ -1,15 +1,16 @@
-//! Who leads (dissertation 3.4, 3.6.1).
+//! Leader election (dissertation 3.4, 3.6.1).
 //!
-//! - `campaign`: asking for pre-votes and votes, and what keeps a server from it.
-//! - `vote`: whether this server votes for a candidate.
+//! - `campaign`: requesting pre-votes and votes, and the conditions that prevent a campaign.
+//! - `vote`: deciding whether to grant a vote.
 //! - `role_change`: becoming a leader or a follower, and stepping down.
-//! - `leader_crash`: a shorter wait when the leader's process is known to be gone.
-//! - `transfer`: leadership handed to another voter (3.10).
-//! - `priority`: transfers to the voter that the operator prefers.
+//! - `leader_crash`: an early election when the leader's process is known to have exited.
+//! - `transfer`: leadership transfer to another voter (3.10).
+//! - `priority`: automatic transfers to the voter that the operator prefers.
 //!
-//! Pre-vote (9.6), leader stickiness (4.2.3) and the leader's check of its own quorum (6.2) belong
-//! together: stickiness without that check deadlocks a connected majority
-//! (databendlabs/openraft#2080). So none of them can be switched off alone.
+//! Pre-vote (9.6), leader stickiness (4.2.3) and the leader's quorum check (6.2) depend on each
+//! other, so none of them is optional. Without the quorum check, a leader that has lost its quorum
+//! would keep sending heartbeats. The followers that still receive them would refuse to vote, and a
+//! connected majority could be left without a leader (databendlabs/openraft#2080).
 
 mod campaign;
 mod leader_crash;

@@ -1,13 +1,13 @@
-//! Moves the leadership to the voter with the highest priority. Elections ignore priorities, so
-//! this can delay no election: whichever server wins later makes an ordinary transfer.
+//! Moves leadership to the voter with the highest priority. Elections ignore priorities, so a
+//! priority cannot delay an election. The winner later makes an ordinary leadership transfer.
 //!
-//! A follower with a priority above zero announces it for as long as it is fit to lead. The leader
-//! checks once per election timeout that the announcements continue and that the follower keeps up
-//! with the log. After enough checks in a row, it transfers the leadership.
+//! A follower with a priority above zero announces it for as long as it is able to lead. Once per
+//! election timeout, the leader checks that the announcements continue and that the follower keeps
+//! up with the log. After enough consecutive checks, it transfers leadership.
 //!
-//! A member that fails again and again must not take the leadership with it each time. Every server
-//! therefore notes how long each leader has lasted. After a short leadership, that member must stay
-//! healthy for twice as long as it managed before.
+//! A member that fails repeatedly must not regain leadership after each failure. Every server
+//! therefore records how long each leader lasted. After a short tenure, the member must stay
+//! healthy for twice the sum of its previous wait and that tenure.
 
 use std::collections::BTreeMap;
 
@@ -18,34 +18,35 @@ use crate::node::role::{Leader, Role};
 use crate::node::types::{Index, Member};
 use crate::node::{Config, Node};
 
-/// For how many election timeouts a voter must be healthy at most.
+/// The maximum time for which a voter must be healthy before a transfer, in election timeouts.
 const WAIT_TIMEOUTS_MAX: u32 = 2 * STABLE_TIMEOUTS;
 
-/// A member that has led for so many election timeouts is not flapping.
+/// A member that has led for this many election timeouts is considered stable.
 const STABLE_TIMEOUTS: u32 = 300;
 
-/// The priority of this server, and its memory of earlier leaders.
+/// The priority of this server, and the tenures of earlier leaders.
 #[derive(Clone, Debug, Default)]
 pub(in crate::node) struct Priorities {
     own: u8,
     wait_min: u32,
-    /// Counts the ticks of an election timeout.
+    /// The ticks since the last check, which runs once per election timeout.
     ticks: u32,
-    /// The latest leader, and for how many election timeouts it has been that.
+    /// The latest leader, and the length of its tenure in election timeouts.
     tenure: Option<(Member, u32)>,
-    /// The members that must be healthy for longer than the minimum, in election timeouts.
+    /// The waits of the members that must be healthy for longer than the minimum, in election
+    /// timeouts.
     waits: BTreeMap<Member, u32>,
 }
 
-/// What a leader knows of a follower that announces a priority.
+/// The leader's record of a follower that announces a priority.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub(in crate::node) struct Contender {
     priority: u8,
-    /// Whether it has announced that since the last check.
+    /// Whether the follower has announced its priority since the last check.
     is_announced: bool,
-    /// The commit index at the last check. It must have stored that by the next one.
+    /// The commit index at the last check. The follower must have stored it by the next check.
     due: Index,
-    /// The checks that it has passed in a row.
+    /// The number of consecutive checks that the follower has passed.
     healthy_timeouts: u32,
 }
 
@@ -59,7 +60,8 @@ impl Priorities {
         self.waits.get(&member).copied().unwrap_or(self.wait_min)
     }
 
-    /// `member` has lost the leadership after so many election timeouts, or has failed to take it.
+    /// Updates the wait of a member that has lost leadership after `timeouts` election timeouts, or
+    /// has failed to take over.
     pub(in crate::node) fn on_tenure_ended(&mut self, member: Member, timeouts: u32) {
         if timeouts >= STABLE_TIMEOUTS {
             self.waits.remove(&member);
@@ -70,8 +72,8 @@ impl Priorities {
     }
 }
 
-/// Without priorities, the other fields decide nothing. Ignoring them keeps the model checker's
-/// states from differing only in the time that has passed.
+/// Without priorities, the other fields do not affect behavior. Ignoring them keeps the model
+/// checker from distinguishing states that differ only in elapsed time.
 impl PartialEq for Priorities {
     fn eq(&self, other: &Self) -> bool {
         self.own == other.own
@@ -87,8 +89,8 @@ impl std::hash::Hash for Priorities {
 }
 
 impl Node {
-    /// Sets the priority of this server, which is 0 at first. A leader transfers leadership to a
-    /// healthy voter with a higher one. Set it only once all members can decode
+    /// Sets the priority of this server. The default is 0. A leader transfers leadership to a
+    /// healthy voter with a higher priority. Set it only once all members can decode
     /// [`Message::Priority`].
     pub fn set_priority(&mut self, priority: u8) {
         self.priorities.own = priority;
@@ -127,7 +129,8 @@ impl Node {
     }
 
     pub(in crate::node) fn on_priority(&mut self, from: Member, priority: u8) {
-        // Before its first entry is applied, the owner may not have set this leader's priority.
+        // The caller may not have set this leader's own priority until the first entry of its term
+        // is applied.
         if let Role::Leader(leader) = &mut self.role
             && self.applied >= leader.term_start
             && leader.progress.contains_key(&from)
@@ -137,8 +140,8 @@ impl Node {
         }
     }
 
-    /// Forgets the contenders that have failed in the last election timeout, and transfers the
-    /// leadership if one of the others has waited long enough.
+    /// Drops the contenders that were unhealthy during the last election timeout. Transfers
+    /// leadership if a remaining one has a higher priority and has been healthy for long enough.
     fn check_contenders(&mut self) {
         let Role::Leader(leader) = &mut self.role else { return };
         let (current, own) = (self.membership.current(), self.priorities.own);

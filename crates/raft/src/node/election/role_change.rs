@@ -1,5 +1,5 @@
-//! How a server becomes a follower or a leader, and what ends when it leaves its role. A leader
-//! steps down by itself if it hears from no quorum for an election timeout (dissertation 6.2).
+//! Transitions to the follower and leader roles (dissertation 3.3), and the cleanup when a role
+//! ends. A leader steps down if no quorum responds within an election timeout (6.2).
 
 use crate::node::Node;
 use crate::node::events::{Event, StepDown};
@@ -10,7 +10,8 @@ use crate::node::types::{EntryKind, Index, Member, NodeId, Payload, Term};
 use std::collections::BTreeMap;
 
 impl Node {
-    /// A later term exists, so the role of this server in the old one is over.
+    /// Becomes a follower in a later term (3.3). The vote is cleared, because it applies to one
+    /// term only. No message of the new term is sent before that term is durable.
     pub(in crate::node) fn adopt_term(&mut self, term: Term) {
         assert!(term > self.hard_state.term, "a term is left only for a later one");
         self.leave_role(Some(StepDown::LaterTerm(term)));
@@ -20,14 +21,16 @@ impl Node {
         self.become_follower(None, timer);
     }
 
-    /// Continues in `term`, unless the present term is at least as late. This is always safe.
+    /// Advances to `term` if it is later than the current term. This is always safe, because it has
+    /// the same effect as a message of that term.
     pub fn raise_term(&mut self, term: Term) {
         if term > self.hard_state.term {
             self.adopt_term(term);
         }
     }
 
-    /// Follows `leader` (or waits for one) in the current term, with a fresh election timeout.
+    /// Follows `leader` in the current term, or waits for a leader if it is `None`. Restarts the
+    /// election timer.
     pub(in crate::node) fn follow(&mut self, leader: Option<Member>) {
         let timer = if leader.is_some() { self.new_timer() } else { self.next_timer() };
         let same = matches!(&self.role, Role::Follower(follower) if follower.leader == leader);
@@ -39,8 +42,8 @@ impl Node {
         self.become_follower(leader, timer);
     }
 
-    /// Drops the leader of the current term. If that leader sends another message, it is followed
-    /// again.
+    /// Stops following the leader of the current term. Another append from that leader makes this
+    /// server follow it again.
     pub(in crate::node) fn abandon_leader(&mut self, timer: ElectionTimer) {
         self.leave_role(None);
         self.become_follower(None, timer);
@@ -67,8 +70,11 @@ impl Node {
         });
     }
 
-    /// Starts to lead: an empty entry of the own term, since only such an entry is committed by
-    /// counting, and everything before it with it (3.6.2).
+    /// Becomes the leader, and appends an empty entry.
+    ///
+    /// Only an entry of the current term can be committed by counting replicas (3.6.2). The empty
+    /// entry commits the entries of earlier terms without waiting for a proposal, and reads need
+    /// that commit too (6.4).
     pub(super) fn become_leader(&mut self, votes: Vec<NodeId>, voters: u32) {
         let me = self.config.me;
         let term = self.hard_state.term;
@@ -95,8 +101,10 @@ impl Node {
         self.append_own(EntryKind::Empty, Payload::default());
     }
 
-    /// A later term alone is no reason to wait longer before campaigning: only a leader or a vote
-    /// given is. Otherwise a server that cannot win could hold the others back for ever.
+    /// Returns the election timer to use after a term change.
+    ///
+    /// Only a message from the leader or a granted vote restarts the timer. If a later term did, a
+    /// candidate with a stale log could keep the servers that can win from ever timing out.
     fn keep_or_new_timer(&mut self) -> ElectionTimer {
         match &self.role {
             Role::Follower(follower) => follower.timer,
@@ -105,32 +113,36 @@ impl Node {
         }
     }
 
-    /// A leader without its quorum for an election timeout steps down: it can commit nothing and
-    /// confirm nothing, and its heartbeats would only keep others from electing a leader (6.2). It
-    /// counts itself unless it has corrupt entries, since then it cannot commit with its own log
-    /// either.
+    /// Steps down if no quorum has responded within an election timeout (6.2). Such a leader can
+    /// neither commit entries nor confirm reads, and its heartbeats would keep the followers that
+    /// still receive them from voting for a successor.
+    ///
+    /// A leader with corrupt entries does not count itself, because its log does not count toward
+    /// new commits either.
     pub(in crate::node) fn check_quorum(&mut self) {
         let (me, silent_max) = (self.config.me, self.quorum_timeout_ticks());
         let Role::Leader(leader) = &self.role else { return };
-        let whole = !self.repair.is_damaged();
-        let is_here = |voter: &Voter| match leader.progress.get(&voter.member) {
+        let is_log_intact = !self.repair.is_damaged();
+        let is_active = |voter: &Voter| match leader.progress.get(&voter.member) {
             Some(progress) => progress.silent_ticks() < silent_max,
-            None => voter.member == me && whole,
+            None => voter.member == me && is_log_intact,
         };
-        if !self.can_decide(is_here) {
+        if !self.can_decide(is_active) {
             self.step_down(StepDown::NoQuorum);
         }
     }
 
-    /// Leads no more, though the term goes on.
+    /// Becomes a follower without changing the term. The vote is kept, so this server cannot vote
+    /// for another candidate in the term that it led.
     pub(in crate::node) fn step_down(&mut self, reason: StepDown) {
         self.leave_role(Some(reason));
         let timer = self.new_timer();
         self.become_follower(None, timer);
     }
 
-    /// Ends what a role cannot take with it: reads that it would have confirmed, a transfer, and a
-    /// leader's proposals and change, of which only a later leader knows the fate.
+    /// Completes the operations that cannot outlive the current role. Unconfirmed reads fail, and a
+    /// transfer ends. The outcome of a leader's uncommitted proposals and of its membership change
+    /// now depends on later leaders.
     pub(super) fn leave_role(&mut self, reason: Option<StepDown>) {
         let reads = match &mut self.role {
             Role::Leader(leader) => leader.pending_reads.abandon(),
@@ -145,7 +157,7 @@ impl Node {
             let first = self.commit.max(leader.term_start).next();
             self.orphan_proposals(first, reason);
             if let Some(reason) = reason {
-                // A later term is adopted only after this.
+                // This is still the term that was led, because `adopt_term` changes it afterwards.
                 let term = self.hard_state.term;
                 self.events.push(Event::SteppedDown { term, reason });
             }

@@ -1,11 +1,13 @@
-//! Transfer of leadership (dissertation 3.10). The leader accepts no proposals until the target
-//! holds its whole log, and then tells it to campaign at once. That campaign skips the pre-vote,
-//! and its vote requests say so: voters that still hear from their leader answer only such
-//! requests.
+//! Leadership transfer (dissertation 3.10).
 //!
-//! Nothing depends on the target's campaign. It is an election like any other, and a target that
-//! campaigns late, or never, breaks nothing. So a transfer that takes longer than an election
-//! timeout is given up: the leader accepts proposals again. Reads go on all the time.
+//! 1. The leader stops accepting proposals, so that the target can catch up. It still serves reads.
+//! 2. Once the target has the whole log, the leader sends it `TimeoutNow`.
+//! 3. The target starts an election without a pre-vote. Its vote requests are marked as part of a
+//!    transfer, which exempts them from leader stickiness.
+//!
+//! Safety does not depend on the transfer. The target's election follows the normal rules, so it is
+//! equivalent to an early election timeout, even if it starts late. The leader can therefore abort
+//! a transfer that takes longer than an election timeout, and accept proposals again.
 
 use crate::node::Node;
 use crate::node::actions::{TransferEnded, TransferOutcome};
@@ -15,54 +17,55 @@ use crate::node::replication::Progress;
 use crate::node::role::{Leader, Role};
 use crate::node::types::{Index, Member, NodeId, Position};
 
-/// Why a transfer was not begun.
+/// Why a leadership transfer was rejected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum TransferError {
-    /// Only a leader has it to give.
+    /// This server is not the leader.
     #[error(
         "not the leader{}",
         .leader.map(|id| format!("; the leader is {id}")).unwrap_or_default()
     )]
     NotLeader {
-        /// The leader of this term, as far as it is known.
+        /// The leader of the current term, if it is known.
         leader: Option<NodeId>,
     },
-    /// It has it.
+    /// The target is already the leader.
     #[error("{0} is already the leader")]
     AlreadyLeads(NodeId),
-    /// One at a time.
+    /// Another transfer is in progress.
     #[error("a leadership transfer to {to} is already in progress")]
     Pending {
-        /// The target of the transfer that is under way.
+        /// The target of that transfer.
         to: NodeId,
     },
-    /// No such server.
+    /// The target is not a member.
     #[error("{0} is not a member of this cluster")]
     Unknown(NodeId),
-    /// A leader that does not vote, or soon will not, would have to transfer leadership itself.
+    /// The target is not a voter, or is being removed from the voters. As the leader, it would have
+    /// to transfer leadership again.
     #[error("{0} is not a voter, so it cannot become the leader")]
     NotAVoter(NodeId),
-    /// There is only this server.
+    /// There is no other voter.
     #[error("the cluster has no other voter")]
     NobodyElse,
 }
 
-/// A transfer that is under way.
+/// A leadership transfer in progress.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(in crate::node) struct Transfer {
     to: Member,
-    /// For how long proposals have been refused, and how much of that for this target.
+    /// The ticks since the transfer began. `target_ticks` counts those spent on the current target.
     ticks: u32,
     target_ticks: u32,
-    /// Whether the target was told to campaign, and whether it is to be told at once. It is told
-    /// again with every heartbeat.
+    /// Whether `TimeoutNow` has been sent. `due` is set while it still has to be sent, and again at
+    /// every heartbeat.
     timeout_now_sent: bool,
     due: bool,
     reason: Reason,
 }
 
-/// A transfer that times out has delayed the writes for an election timeout. A leader that gives
-/// way by itself therefore waits for so many timeouts before the next attempt.
+/// The pause after a transfer times out, in election timeouts. Each failed transfer blocks writes
+/// for an election timeout, so a leader with a slow disk waits this long before it tries again.
 const PAUSE_TIMEOUTS: u32 = 5;
 
 impl Transfer {
@@ -74,17 +77,18 @@ impl Transfer {
         self.to.id
     }
 
-    /// Ticks until it is given up.
+    /// The number of ticks until the transfer is aborted.
     pub(in crate::node) fn ticks_left(&self, ticks_max: u32) -> u32 {
         ticks_max.saturating_sub(self.ticks)
     }
 
-    /// A heartbeat is due: `TimeoutNow` may have been lost, and is sent again.
+    /// Schedules `TimeoutNow` to be sent again, because it may have been lost.
     pub(in crate::node) fn on_heartbeat(&mut self) {
         self.due = true;
     }
 
-    /// The end to report, if there is one, when the leader steps down.
+    /// Returns the result to report when the leader steps down. Only a transfer that the caller
+    /// requested has a result.
     pub(in crate::node) fn end_with_leadership(
         &self,
         reason: Option<StepDown>,
@@ -106,14 +110,14 @@ impl Transfer {
 }
 
 impl Node {
-    /// Transfers leadership to a voter. The end is reported in
-    /// [`Actions::transfers`](crate::node::Actions::transfers), exactly once.
+    /// Transfers leadership to a voter. The outcome is reported exactly once, in
+    /// [`Actions::transfers`](crate::node::Actions::transfers).
     ///
-    /// A change of the members may be under way: any leader finishes it. But the target must be a
-    /// voter afterwards.
+    /// A membership change may be in progress, because any leader can complete it. The target must
+    /// be a voter in the new configuration.
     ///
     /// # Errors
-    /// Nothing was begun.
+    /// Returns an error if the transfer cannot start. No outcome is reported in that case.
     pub fn transfer_leadership(&mut self, to: NodeId) -> Result<(), TransferError> {
         let me = self.config.me.id;
         let leader = self.check_may_transfer()?;
@@ -131,12 +135,12 @@ impl Node {
         Ok(())
     }
 
-    /// Transfers leadership to the voter that holds most of the log; returns which. If that one
-    /// does not take it, the next is tried. For a server that is about to stop, or cannot go on
-    /// leading.
+    /// Transfers leadership to the most suitable voter, and returns its ID. If that voter does not
+    /// take over, the next one is tried. Use this before a server stops, or when it can no longer
+    /// lead.
     ///
     /// # Errors
-    /// Nothing was begun.
+    /// Returns an error if the transfer cannot start. No outcome is reported in that case.
     pub fn transfer_to_any(&mut self) -> Result<NodeId, TransferError> {
         self.check_may_transfer()?;
         let target = self.best_successor().ok_or(TransferError::NobodyElse)?;
@@ -144,7 +148,7 @@ impl Node {
         Ok(target.id)
     }
 
-    /// The target of the transfer that is under way.
+    /// The target of the transfer in progress, if any.
     #[must_use]
     pub fn transferring_to(&self) -> Option<NodeId> {
         match &self.role {
@@ -163,15 +167,21 @@ impl Node {
         }
     }
 
-    /// The healthy voter with the highest priority, or else the one with the longest log. In an
-    /// idle cluster that includes voters that are down, so the latest acknowledged heartbeat
-    /// decides next, and then the order of the voters. One that let a transfer time out comes last:
-    /// it may have a slow disk, damage or no state, of which a leader knows nothing.
+    /// Chooses the target of a transfer. The criteria are, in order:
+    ///
+    /// 1. The voter counts in quorums, and no transfer to it has timed out. A timeout may indicate
+    ///    a slow disk, corrupt entries or a missing state machine, none of which the leader can
+    ///    see.
+    /// 2. It has the highest proven priority.
+    /// 3. It has the longest matching log.
+    /// 4. It has acknowledged the latest heartbeat. In an idle cluster, even a voter that is down
+    ///    has the whole log.
+    /// 5. It comes first in the configuration.
     fn best_successor(&self) -> Option<Member> {
         let Role::Leader(leader) = &self.role else { return None };
         let voters = self.membership.current().voters().iter().map(|voter| voter.member);
         let others = voters.filter_map(|voter| Some((voter, leader.progress.get(&voter)?)));
-        // Of several greatest, the last is taken.
+        // `max_by_key` returns the last of equal maxima, so the voters are iterated in reverse.
         let fitness = |(voter, progress): &(Member, &Progress)| {
             let is_fit = self.counts(*voter) && !leader.unresponsive.contains(voter);
             (is_fit, self.proven_priority(leader, *voter), progress.matched(), progress.seq_acked())
@@ -203,7 +213,7 @@ impl Node {
     pub(super) fn begin_transfer(&mut self, target: Member, reason: Reason) {
         let Role::Leader(leader) = &mut self.role else { return };
         if leader.unresponsive.contains(&target) {
-            // All others were unresponsive too, or a caller wants this very one.
+            // Either all other voters were unresponsive too, or this target was chosen explicitly.
             leader.unresponsive.clear();
         }
         leader.retry_transfer_in = None;
@@ -211,10 +221,11 @@ impl Node {
         self.events.push(Event::TransferBegun { to: target.id, reason });
     }
 
-    /// A tick of a leader. After an election timeout the transfer is given up, and proposals are
-    /// accepted again. If any server may take over, the first target has half of that time and the
-    /// next one the other half. A leader without disk space tries again after another election
-    /// timeout.
+    /// Advances the transfer by one tick. After an election timeout, the transfer is aborted and
+    /// proposals are accepted again (3.10).
+    ///
+    /// If any voter may take over, the first target gets half of that time, and the next target
+    /// gets the rest. A leader without disk space retries after another election timeout.
     pub(in crate::node) fn tick_transfer(&mut self) {
         let ticks_max = self.config.election_ticks_min;
         let Role::Leader(leader) = &mut self.role else { return };
@@ -245,8 +256,7 @@ impl Node {
         self.events.push(Event::TransferTimedOut { to: to.id });
     }
 
-    /// The time of this target is over. The next one is told to campaign, if there is one that was
-    /// not yet.
+    /// Redirects the transfer to the next successor, if there is one that has not timed out yet.
     fn try_next_successor(&mut self) {
         let next = self.best_successor();
         let Role::Leader(leader) = &mut self.role else { return };
@@ -259,7 +269,8 @@ impl Node {
         self.events.push(Event::TransferBegun { to: next.id, reason });
     }
 
-    /// No server took over from a leader without disk space. If it still has none, it tries again.
+    /// Retries the transfer of a leader that still has no disk space, once the retry delay has
+    /// passed.
     fn tick_transfer_retry(&mut self) {
         let is_lacking = self.refused_proposal_bytes.is_some();
         let Role::Leader(leader) = &mut self.role else { return };
@@ -271,9 +282,12 @@ impl Node {
         }
     }
 
-    /// Tells the target to campaign once it holds the whole log, and all of it is committed, so
-    /// that no proposal ends as unknown for the transfer's sake. A leader that leaves does not
-    /// wait for the configuration without it to be committed.
+    /// Sends `TimeoutNow` once the target has the whole log. Its log is then at least as up to date
+    /// as that of any follower of this leader, so it can win the election (3.10).
+    ///
+    /// Normally the log must also be committed, so that the transfer leaves no proposal with an
+    /// unknown outcome. A leader that is being removed does not wait for the commit of the
+    /// configuration that removes it.
     pub(in crate::node) fn advance_transfer(&mut self) {
         let last = self.log.last();
         let Role::Leader(leader) = &mut self.role else { return };
@@ -294,7 +308,8 @@ impl Node {
         }
     }
 
-    /// Tells the target of the transfer, or else the best successor, to campaign.
+    /// Sends `TimeoutNow` to the target of the transfer, or to the best successor if there is no
+    /// transfer.
     pub(in crate::node) fn send_timeout_now(&mut self) {
         let (last, best) = (self.log.last(), self.best_successor());
         let Role::Leader(leader) = &mut self.role else { return };
@@ -310,8 +325,10 @@ impl Node {
         }
     }
 
-    /// The leader wants this server to take over. If its log ends elsewhere than the leader's
-    /// did, the transfer was given up and the message is late.
+    /// Starts an election at the leader's request.
+    ///
+    /// The leader appends no proposals during a transfer. If this log does not end at `last`, the
+    /// message is therefore left over from an aborted transfer, and is ignored.
     pub(in crate::node) fn on_timeout_now(&mut self, from: Member, last: Position) {
         let from_leader = match &self.role {
             Role::Follower(follower) => follower.leader.is_none_or(|leader| leader == from),

@@ -1,6 +1,15 @@
-//! Whether this server votes for a candidate (dissertation 3.4, 3.6.1), and the answer to a
-//! pre-vote (9.6). A server that hears from its leader votes for nobody else: leader stickiness
-//! (4.2.3).
+//! The voter's side of an election (dissertation 3.4, 3.6.1) and of a pre-vote (9.6).
+//!
+//! A server grants its vote only if all of these conditions hold:
+//!
+//! 1. It has not recently heard from another leader (leader stickiness, 4.2.3).
+//! 2. The candidate's term is not earlier than its own.
+//! 3. It has not voted for another candidate in that term.
+//! 4. The candidate's log is at least as up to date as its own.
+//!
+//! The first condition protects availability. The second and third ensure election safety, and the
+//! fourth ensures leader completeness. The response is sent only after the vote is durable, so a
+//! server that crashes and restarts cannot vote twice in one term (3.8).
 
 use crate::node::Node;
 use crate::node::events::{Event, VoteKind, VoteRefusal};
@@ -9,7 +18,7 @@ use crate::node::role::Role;
 use crate::node::types::{Incarnation, Member, Position, Term};
 
 impl Node {
-    /// Answers a request for a vote in the current term.
+    /// Handles a vote request of the current term.
     pub(in crate::node) fn on_vote_request(&mut self, from: Member, last: Position) {
         let term = self.hard_state.term;
         let refusal = self.vote_refusal(from, term, last);
@@ -25,8 +34,9 @@ impl Node {
             return;
         }
         self.hard_state.vote = Some(self.ballot_for(from));
-        // A vote is a reason to wait; and the candidate, not an old leader, is waited for. If it
-        // leads already, this is a late copy of the request that it won with.
+        // Granting a vote restarts the election timer, which gives the candidate time to win. If
+        // the candidate is already the known leader, this is a delayed duplicate of its request,
+        // and this server keeps following it.
         let leader = self.known_leader().filter(|leader| *leader == from);
         self.follow(leader);
         let vote =
@@ -34,8 +44,11 @@ impl Node {
         self.send_when_durable(from, vote);
     }
 
-    /// What a vote for this candidate is stored as. A start that does not count may be a copy, so
-    /// its vote names that start, and is not repeated for the original or for another copy.
+    /// Returns the value that is stored as the vote for this candidate.
+    ///
+    /// A start that does not count may run on a copy of the candidate's data directory. Its nonce
+    /// is therefore mixed into the stored incarnation. The original and any other copy then appear
+    /// as different candidates, and cannot get the same vote again.
     fn ballot_for(&self, candidate: Member) -> Member {
         match self.starts.get(&candidate).filter(|_| !self.counts(candidate)) {
             Some(start) => {
@@ -46,7 +59,8 @@ impl Node {
         }
     }
 
-    /// Answers a pre-vote. Changes nothing: neither term nor vote nor timer.
+    /// Handles a pre-vote request. It changes neither the term, the vote nor the election timer, so
+    /// a failed pre-vote has no effect on the cluster (9.6).
     pub(in crate::node) fn on_pre_vote_request(
         &mut self,
         from: Member,
@@ -56,8 +70,8 @@ impl Node {
         let refusal = if campaign <= self.hard_state.term {
             Some(VoteRefusal::StaleTerm(self.hard_state.term))
         } else if let Some(vote) = self.hard_state.vote.filter(|_| self.is_storing_vote()) {
-            // Both responses would leave at the same time, so that `from` would always depose the
-            // candidate that has just won.
+            // The pending vote and this pre-vote would be released by the same write. The vote
+            // would elect one candidate, and the pre-vote would let `from` depose it immediately.
             Some(VoteRefusal::VotedFor(vote.id))
         } else {
             self.vote_refusal(from, campaign, last)
@@ -74,13 +88,14 @@ impl Node {
             None => Message::PreVoteGrantedIfUnanimous { campaign },
             Some(_) => Message::PreVoteRefused { campaign },
         };
-        // Nobody acts on a pre-vote but the one who asked; still it waits for what is pending,
-        // since it describes a log and a term that should outlive a crash.
+        // A pre-vote binds no server. The response still waits for pending writes, so that it
+        // reflects a term and a log that survive a crash.
         self.send_when_durable(from, answer);
     }
 
-    /// Leader stickiness: a vote request of a later term is ignored, term and all, while this
-    /// server hears from its leader (4.2.3).
+    /// Whether leader stickiness applies to a vote request of a later term (4.2.3). While this
+    /// server hears from its leader, it neither grants the vote nor adopts the term. A removed or
+    /// partitioned server therefore cannot depose a working leader.
     pub(in crate::node) fn ignores_vote_request(&mut self, from: Member, term: Term) -> bool {
         let Some(leader) = self.active_leader().filter(|leader| *leader != from) else {
             return false;
@@ -95,7 +110,8 @@ impl Node {
         true
     }
 
-    /// Whether this server would vote for a log that ends at `last` in `campaign`.
+    /// Returns why this server refuses to vote in term `campaign` for a candidate whose log ends at
+    /// `last`, or `None` if it can grant the vote.
     fn vote_refusal(&self, from: Member, campaign: Term, last: Position) -> Option<VoteRefusal> {
         let mine = self.hard_state;
         if let Some(leader) = self.active_leader().filter(|leader| *leader != from) {
@@ -104,27 +120,35 @@ impl Node {
         if campaign < mine.term {
             return Some(VoteRefusal::StaleTerm(mine.term));
         }
+        // Each server votes for one candidate per term, so at most one candidate can get a majority
+        // (3.4). The same candidate may get the vote again, since the response can be lost.
         let ballot = self.ballot_for(from);
         if let Some(vote) = mine.vote.filter(|vote| campaign == mine.term && *vote != ballot) {
             return Some(VoteRefusal::VotedFor(vote.id));
         }
+        // This is the election restriction (3.6.1). A committed entry is on a majority, so every
+        // winner needs the vote of a server that has the entry. That server refuses a log that is
+        // less up to date than its own, so the winner has the entry too (3.6.3).
         let mine = self.unreached_floor().unwrap_or(self.log.last());
         (!last.is_up_to_date_with(mine)).then_some(VoteRefusal::LogBehind { theirs: last, mine })
     }
 
-    /// This committed entry was durable here before the start. If the disk has lost it, this server
-    /// votes as if its log still ended there, and does not campaign until it has the entry again.
+    /// Sets the floor: a committed entry that was durable on this server before it started.
+    ///
+    /// If the disk has lost that entry, the server compares candidates with the floor instead of
+    /// its shortened log, so it cannot help elect a leader that lacks the entry. It does not
+    /// campaign until it has the entry again.
     pub fn set_floor(&mut self, floor: Position) {
         self.log.floor = floor;
     }
 
-    /// The floor, while the log lacks it.
+    /// Returns the floor if the log is less up to date than the floor.
     pub(in crate::node) fn unreached_floor(&self) -> Option<Position> {
         Some(self.log.floor).filter(|floor| !self.log.last().is_up_to_date_with(*floor))
     }
 
-    /// The leader that this server hears from: itself, or one whose message came within the
-    /// shortest election timeout. While there is one, no other candidate gets a vote.
+    /// Returns the leader that is known to be active: this server itself, or a leader from which it
+    /// has heard within the minimum election timeout.
     fn active_leader(&self) -> Option<Member> {
         match &self.role {
             Role::Leader(_) => Some(self.config.me),

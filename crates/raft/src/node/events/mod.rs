@@ -1,4 +1,4 @@
-//! What a node reports to the people who watch it. Nothing in the protocol depends on events.
+//! The events that a node emits for logging and monitoring.
 
 mod reasons;
 
@@ -8,62 +8,63 @@ use crate::node::types::{Index, Member, NodeId, Term};
 
 pub use reasons::{CampaignBlocker, StepDown, TransferReason, VoteKind, VoteRefusal};
 
-/// What a node did, for the people who watch it. Nothing in the protocol depends on events.
+/// A state change or decision of a node. Events are informational, and the protocol does not depend
+/// on them.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum Event {
-    /// No leader sent it anything for an election timeout: it asks for pre-votes.
+    /// The election timer expired, and the node requested pre-votes.
     PreVoteStarted {
         /// The term in which it would campaign.
         campaign: Term,
-        /// Ticks since the last message of a leader, or the last vote given.
+        /// The ticks since the last message from a leader or the last granted vote.
         silent_ticks: u32,
-        /// Whom it asks.
+        /// The voters to which the request is sent.
         asked: Vec<NodeId>,
     },
-    /// A quorum granted its pre-votes, or its leader asked it to campaign: it does so in a new
-    /// term.
+    /// The node started an election in a new term, because it won the pre-vote or the leader
+    /// requested it.
     ElectionStarted {
         /// The new term.
         term: Term,
-        /// Ticks without a leader when it asked for pre-votes.
+        /// The ticks that had passed without a leader when the node requested pre-votes.
         silent_ticks: u32,
-        /// Why.
+        /// The reason for the election.
         reason: CampaignReason,
-        /// Whom it asks.
+        /// The voters to which the request is sent.
         asked: Vec<NodeId>,
     },
-    /// It answered a request for its vote, or whether it would give it.
+    /// The node handled a request for a vote or a pre-vote.
     VoteRequestAnswered {
-        /// Who asked.
+        /// The server that sent the request.
         candidate: NodeId,
         /// The term of the campaign.
         term: Term,
-        /// What was asked for.
+        /// Whether the request was for a vote or a pre-vote.
         vote_kind: VoteKind,
-        /// Why not; `None` when the vote was given.
+        /// The reason for the refusal, or `None` if the vote was granted.
         refusal: Option<VoteRefusal>,
     },
-    /// An answer to its own request came.
+    /// The node received a response to its request for a vote or a pre-vote.
     VoteReceived {
-        /// Who answered.
+        /// The server that responded.
         voter: NodeId,
         /// The term of the campaign.
         term: Term,
-        /// What was asked for.
+        /// Whether the request was for a vote or a pre-vote.
         vote_kind: VoteKind,
-        /// Whether the vote was given.
+        /// Whether the vote was granted.
         granted: bool,
     },
-    /// It leads.
+    /// The node became the leader.
     BecameLeader {
         /// Its term.
         term: Term,
-        /// Who voted for it.
+        /// The servers that voted for it.
         votes: Vec<NodeId>,
-        /// How many could vote.
+        /// The total number of voters.
         voters: u32,
     },
-    /// It follows a leader, or waits for one.
+    /// The node became a follower, or its known leader changed.
     BecameFollower {
         /// Its term.
         term: Term,
@@ -72,168 +73,171 @@ pub enum Event {
         /// Its election timeout, in ticks.
         timeout_ticks: u32,
     },
-    /// The leader's process has ended for certain: its connection was closed, and a dial was
-    /// refused or answered by another start of it.
+    /// The caller reported that the leader's process has exited or is unreachable.
     LeaderCrashed {
         /// The leader.
         leader: NodeId,
         /// The term that it led.
         term: Term,
     },
-    /// Its election timeout is over, but it may not campaign. Reported once until it has a leader
-    /// again.
+    /// The election timer expired, but the node may not campaign. This is reported once until the
+    /// node has a leader again.
     CannotCampaign {
-        /// Why.
+        /// The condition that prevents the campaign.
         blocker: CampaignBlocker,
     },
-    /// A write waits for the disk, or has waited, for an election timeout or longer. This server
-    /// lets others lead until one completes in time.
+    /// A write has taken an election timeout or longer, and may still be pending. This server lets
+    /// others lead until a write completes in time.
     DiskSlow {
-        /// For how many ticks.
+        /// The duration of the write so far, in ticks.
         ticks: u32,
     },
     /// A write completed in time again.
     DiskRecovered {
-        /// In how many ticks.
+        /// The duration of the write, in ticks.
         ticks: u32,
     },
-    /// It led and does so no more.
+    /// The node stepped down as the leader.
     SteppedDown {
         /// The term that it led.
         term: Term,
-        /// Why.
+        /// The reason for stepping down.
         reason: StepDown,
     },
-    /// A follower of this leader lacks more than what is under way to it.
+    /// A follower of this leader rejected an append, and has to catch up.
     FollowerLags {
         /// The follower.
         follower: NodeId,
-        /// The first entry it lacks.
+        /// The index from which the leader resends entries.
         from: Index,
         /// The last entry of the leader.
         to: Index,
     },
-    /// That follower holds everything that it was found to lack.
+    /// A lagging follower has reached the index at which the leader's log ended when the lag was
+    /// detected.
     FollowerCaughtUp {
         /// The follower.
         follower: NodeId,
-        /// The last entry it holds.
+        /// The last index that it has acknowledged.
         at: Index,
     },
     /// This follower lacks entries that its leader has committed.
     CatchingUp {
         /// The leader.
         leader: NodeId,
-        /// The first entry it lacks.
+        /// The first missing index.
         from: Index,
-        /// The last one that is committed.
+        /// The leader's commit index.
         to: Index,
     },
-    /// What a follower of this leader lacks is gone from the log: it gets a snapshot.
+    /// This leader offered a snapshot to a follower, because the log no longer has the data that
+    /// the follower needs.
     SnapshotOffered {
         /// The follower.
         follower: NodeId,
         /// The last entry that the snapshot covers.
         index: Index,
     },
-    /// A received snapshot has taken the place of state machine and log.
+    /// A received snapshot was installed.
     SnapshotInstalled {
         /// The last entry that it covers.
         index: Index,
     },
-    /// Entries of an older term, never committed, were replaced by the leader's.
+    /// Uncommitted entries of an earlier term were removed, because they conflict with the leader's
+    /// log.
     Truncated {
-        /// What was kept.
+        /// The last index that was kept.
         after: Index,
-        /// The old end of the log.
+        /// The last index before the truncation.
         last: Index,
     },
-    /// Another configuration is in force, since it was appended, or since a later one was
+    /// A different configuration is in effect, because it was appended or a later one was
     /// truncated.
     MembersChanged {
-        /// Where it stands in the log.
+        /// The index of the configuration entry.
         index: Index,
-        /// What it says.
+        /// The configuration that is now in effect.
         configuration: Configuration,
     },
-    /// A configuration that does not list this server is committed: it has left the cluster.
+    /// A configuration without this server is committed, so the server has left the cluster.
     Removed {
-        /// Where that configuration stands in the log.
+        /// The index of that configuration entry.
         index: Index,
     },
     /// A voter has a higher priority than this leader, and takes over if it stays healthy.
     TransferPlanned {
         /// That voter.
         to: NodeId,
-        /// The time until the transfer.
+        /// The number of ticks until the transfer.
         ticks: u32,
     },
-    /// This leader transfers leadership, and accepts no proposals meanwhile.
+    /// This leader started a leadership transfer, and rejects proposals until it ends.
     TransferBegun {
-        /// To whom.
+        /// The target of the transfer.
         to: NodeId,
-        /// Why.
+        /// The reason for the transfer.
         reason: TransferReason,
     },
-    /// The transfer took longer than an election timeout; this leader accepts proposals again.
+    /// The target did not take over in time. The leader tries the next target, or aborts the
+    /// transfer and accepts proposals again.
     TransferTimedOut {
-        /// To whom it did not.
+        /// The target that did not take over.
         to: NodeId,
     },
-    /// The disk has no space for the leader's next entry: this follower accepts none until there is
-    /// more.
+    /// The disk has no space for the leader's next entry. This follower rejects entries until space
+    /// is freed.
     DiskFull {
         /// The space that is left for entries, in bytes.
         free_bytes: u64,
     },
     /// The disk has space again for the entry that did not fit.
     DiskSpaceFreed {
-        /// How much, in bytes.
+        /// The available space, in bytes.
         bytes: u64,
     },
-    /// Something about entries whose payloads are damaged on this server's disk.
+    /// An event about entries whose payloads are corrupt on this server's disk.
     Damage(DamageEvent),
-    /// A message that no correct server sends; it was ignored.
+    /// The node ignored a message that no correct server sends.
     Ignored {
-        /// Who sent it.
+        /// The sender.
         from: Member,
-        /// What was wrong with it.
+        /// Why the message is invalid.
         reason: &'static str,
     },
 }
 
-/// What a node finds out and does about entries whose payloads are damaged on its disk.
+/// The detection and repair of entries whose payloads are corrupt on this server's disk.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum DamageEvent {
-    /// There are some. The server asks others for them, and until it has them it neither
-    /// campaigns nor acknowledges or applies what follows.
+    /// Corrupt entries were found, and the server requests copies from other members. Until they
+    /// are repaired, it does not campaign, and neither acknowledges nor applies later entries.
     Found {
-        /// How many, in all.
+        /// The total number of corrupt entries.
         entries: u64,
-        /// The first of them.
+        /// The index of the first corrupt entry.
         first: Index,
-        /// The last of them.
+        /// The index of the last corrupt entry.
         last: Index,
-        /// Whom it asks, in this order.
+        /// The members from which copies are requested, in order.
         asked: Vec<NodeId>,
     },
-    /// Some were put back in their places.
+    /// Some corrupt entries were repaired.
     Repaired {
-        /// How many.
+        /// The number of repaired entries.
         entries: u64,
-        /// Who had them; this server itself, if they were still in its memory.
+        /// The source of the copies. It is this server if the entries were still in its memory.
         from: NodeId,
-        /// How many are still damaged.
+        /// The number of entries that are still corrupt.
         left: u64,
-        /// Ticks since the damage was found.
+        /// The ticks since the corruption was found.
         ticks: u32,
     },
-    /// No member that answered has what is damaged here, and it was not applied before. They are
-    /// asked again from time to time.
+    /// No responding member has a copy of some corrupt entries that this server has not applied.
+    /// The requests are retried periodically.
     Unrecoverable {
-        /// How many are damaged.
+        /// The number of those entries.
         entries: u64,
-        /// The first of them.
+        /// The index of the first one.
         first: Index,
     },
 }

@@ -1,44 +1,45 @@
-//! Why a server did not vote, does not campaign, or stopped leading, as events say it.
+//! The reasons that events give for refused votes, blocked campaigns, transfers and step-downs.
 
 use crate::node::types::{NodeId, Position, Term};
 
-/// What a candidate asks for.
+/// The kind of vote that a server requests.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum VoteKind {
-    /// Whether a vote would be given. The answer binds nobody.
+    /// A pre-vote, which does not bind the voter (9.6).
     PreVote,
-    /// The vote of a term.
+    /// A binding vote, of which each server has one per term (3.4).
     Vote,
 }
 
-/// Why a vote was not given.
+/// Why a server refused its vote.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum VoteRefusal {
-    /// It hears from a leader (leader stickiness).
+    /// The voter has recently heard from this leader (leader stickiness, 4.2.3).
     HasLeader(NodeId),
-    /// It voted for another in this term.
+    /// The voter has already voted in its current term, for the given server.
     VotedFor(NodeId),
-    /// The candidate's log lacks something that this server's log has.
+    /// The candidate's log is less up to date than the voter's (3.6.1).
     LogBehind {
-        /// Where the candidate's log ends.
+        /// The last position of the candidate's log.
         theirs: Position,
-        /// Where this server's log ends.
+        /// The last position of the voter's log.
         mine: Position,
     },
-    /// Its own term is later.
+    /// The voter has already reached this term, so the campaign is stale.
     StaleTerm(Term),
 }
 
 /// Why a server does not campaign, even without a leader.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum CampaignBlocker {
-    /// It learns: it does not vote yet.
+    /// The server is a learner.
     Learner,
-    /// The configuration does not list it.
+    /// The server is not in the configuration.
     NotListed,
-    /// Its state machine is missing or being replaced.
+    /// The server's state machine is missing or is being replaced.
     NoState,
-    /// So many entries of its log are damaged, which it could neither send nor count.
+    /// This many entries of the server's log are corrupt or lost. As the leader, it could neither
+    /// send them nor count them toward a commit.
     Damaged(u64),
     /// A leader lacks entries that are committed here, so this server has left the cluster.
     Forked {
@@ -50,11 +51,11 @@ pub enum CampaignBlocker {
 /// Why leadership is transferred.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum TransferReason {
-    /// A caller wants this very server to lead. The end is reported.
+    /// The caller requested a transfer to a specific server. The outcome is reported.
     Requested,
-    /// A caller wants any other server to lead. The end is reported.
+    /// The caller requested a transfer to any other server. The outcome is reported.
     RequestedAny,
-    /// The leader is no voter of its newest configuration.
+    /// The leader is not a voter in its latest configuration.
     Removal,
     /// The leader has no disk space.
     NoSpace,
@@ -66,16 +67,16 @@ pub enum TransferReason {
     Priority,
 }
 
-/// Why a leader stopped.
+/// Why a leader stepped down.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum StepDown {
-    /// It saw a later term.
+    /// The leader saw a later term.
     LaterTerm(Term),
-    /// No quorum has answered for an election timeout.
+    /// No quorum has responded within an election timeout (6.2).
     NoQuorum,
-    /// Its configuration is committed and does not let it vote.
+    /// A configuration in which the leader is not a voter is committed (4.2.2).
     NotAVoter,
-    /// An entry that it has not applied is corrupt: it can neither apply it nor send it.
+    /// An unapplied entry is corrupt, so the leader can neither apply it nor send it.
     Damaged,
     /// A majority of the voters have no disk space for its entries.
     NoSpace,

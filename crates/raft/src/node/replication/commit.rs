@@ -1,5 +1,12 @@
-//! What is committed (dissertation 3.6.2): entries of the leader's own term that a majority holds
-//! durably, and everything before them.
+//! The commit rule (dissertation 3.6.2).
+//!
+//! A leader commits an entry of its own term once a majority has stored it durably. By log
+//! matching, that majority also has all earlier entries, which are committed with it.
+//!
+//! Every later leader needs a vote from that majority, so by the election restriction it has the
+//! entry too (leader completeness, 3.6.3). Only durable entries are counted, so crashes cannot
+//! shrink the majority. The commit index itself need not be durable: a new leader recovers it by
+//! committing an entry of its own term.
 
 use crate::node::Node;
 use crate::node::actions::{ProposalEnded, ProposalOutcome};
@@ -8,9 +15,8 @@ use crate::node::role::Role;
 use crate::node::types::Index;
 
 impl Node {
-    /// Commits what a majority of voters holds durably, if it is of this leader's own term; all
-    /// before it is then committed too. An entry of an older term is never committed by counting
-    /// (3.6.2, figure 3.7).
+    /// On a leader, advances the commit index to the highest entry of the current term that a
+    /// quorum has stored durably.
     pub(in crate::node) fn advance_commit(&mut self) {
         if self.has_unconfirmed_replacements() {
             return self.confirm_replacements();
@@ -20,7 +26,8 @@ impl Node {
         let Role::Leader(leader) = &self.role else { return };
         let matched = |voter: &Voter| match leader.progress.get(&voter.member) {
             Some(progress) => progress.matched().0,
-            // The own log counts as far as it is durable and intact, like every other.
+            // The leader writes in parallel with its followers (10.2.1), so its own log counts only
+            // as far as it is durable and intact.
             None if voter.member == me => verified_index.0,
             None => 0,
         };
@@ -28,6 +35,9 @@ impl Node {
         if self.precedes_confirmation(reached) {
             return;
         }
+        // An entry of an earlier term is never committed by counting replicas. Even if a majority
+        // has it, a server whose last entry has a later term could still be elected and overwrite
+        // it (3.6.2, figure 3.7).
         if reached > self.commit && self.log.term(reached) == Some(self.hard_state.term) {
             self.commit_to(reached);
             if cfg!(debug_assertions) {
@@ -37,7 +47,8 @@ impl Node {
         }
     }
 
-    /// Everything up to `index` is committed.
+    /// Raises the commit index to `index`, and completes the proposals that this decides. The
+    /// caller must know that the local log is committed up to `index`.
     pub(in crate::node) fn commit_to(&mut self, index: Index) {
         if index <= self.commit {
             return;
@@ -56,12 +67,13 @@ impl Node {
             let freed = leader.uncommitted.pop_front().map_or(0, |(_, bytes)| bytes);
             leader.uncommitted_bytes -= freed;
         }
-        // The empty entry at `term_start` was nobody's proposal.
+        // The empty entry at `term_start` is not a proposal.
         let first = first.max(leader.term_start.next());
         self.end_proposals(first, index, ProposalOutcome::Committed);
     }
 
-    /// Ends the proposals from `first` to `last`; configurations between them were none.
+    /// Reports `outcome` for the proposals in `first..=last`. Configuration entries in that range
+    /// are skipped, because they are not proposals.
     pub(in crate::node) fn end_proposals(
         &mut self,
         first: Index,

@@ -1,7 +1,8 @@
-//! A slow link is not a dead one. A large message can take longer than an election timeout, and
-//! heartbeats and their acknowledgements wait behind it. Its bytes therefore count as contact.
+//! Treats a partly received message as contact with its sender. On a slow link, a large message can
+//! take longer than an election timeout, and heartbeats and their acknowledgements are queued
+//! behind it. Without this rule, such a link would cause elections.
 //!
-//! They may have been sent long ago and contain no sequence number, so they confirm no read.
+//! The bytes may have been sent long ago and carry no sequence number, so they confirm no read.
 
 use crate::node::Node;
 use crate::node::message::Message;
@@ -9,7 +10,7 @@ use crate::node::role::Role;
 use crate::node::types::Member;
 
 impl Node {
-    /// A part of a message from this member has arrived.
+    /// Reports that part of a message from `from` has arrived.
     pub fn on_receiving(&mut self, from: Member) {
         let is_from_leader =
             self.last_leader == Some((from, self.hard_state.term)) && self.forked_leader.is_none();
@@ -29,8 +30,8 @@ impl Node {
         self.assert_invariants();
     }
 
-    /// Keeps this follower in the leader's quorum check. The number is one that it has already
-    /// acknowledged.
+    /// Repeats the last heartbeat acknowledgement, so that this follower counts in the leader's
+    /// quorum check. The sequence number is not new, so it cannot confirm a later read.
     fn repeat_heartbeat_ack(&mut self, leader: Member) {
         if let Role::Follower(follower) = &self.role {
             self.send(leader, Message::HeartbeatAck { heartbeat_seq: follower.seq_acked });

@@ -1,6 +1,6 @@
-//! Entries that are shared and not copied. A batch is put together once, and from then on the log,
-//! the write for the disk, the message to each follower and the state machine hold the same one:
-//! what a batch costs does not grow with the number of those who see it.
+//! Reference-counted batches of entries. A batch is allocated once, and is then shared by the log,
+//! the disk write, the message to each follower and the state machine. Its cost therefore does not
+//! grow with the number of followers.
 
 use std::fmt;
 use std::hash::{Hash, Hasher};
@@ -9,14 +9,14 @@ use std::sync::Arc;
 
 use crate::node::types::Entry;
 
-/// Entries of a log that follow each other. Cloning copies none of them.
+/// Consecutive log entries. Cloning does not copy them.
 #[derive(Clone, Default)]
 pub struct Entries {
-    /// What was put together at once.
+    /// The shared allocation.
     batch: Arc<[Entry]>,
-    /// The part of it that counts here.
+    /// The part of `batch` that this value contains.
     range: Range<usize>,
-    /// What that part counts for in every limit.
+    /// The total size of that part, as defined by `Entry::bytes`.
     bytes: u64,
 }
 
@@ -25,19 +25,19 @@ impl Entries {
         Self { range: 0..batch.len(), bytes: batch.iter().map(Entry::bytes).sum(), batch }
     }
 
-    /// What all of them count for in every limit. It is known without looking at each.
+    /// The sum of [`Entry::bytes`] over all entries. It is cached, so this takes constant time.
     #[must_use]
     pub fn bytes(&self) -> u64 {
         self.bytes
     }
 
-    /// Drops all but the first `count`. What it drops stays in memory with the others.
+    /// Keeps only the first `count` entries. The others stay allocated until the batch is dropped.
     pub(crate) fn truncate(&mut self, count: usize) {
         self.bytes -= self.iter().skip(count).map(Entry::bytes).sum::<u64>();
         self.range.end = self.range.end.min(self.range.start.saturating_add(count));
     }
 
-    /// Drops the first `count`. They stay in memory with the others.
+    /// Removes the first `count` entries. They stay allocated until the batch is dropped.
     pub(in crate::node) fn skip_first(&mut self, count: usize) {
         self.bytes -= self.iter().take(count).map(Entry::bytes).sum::<u64>();
         self.range.start = self.range.start.saturating_add(count).min(self.range.end);
@@ -79,7 +79,7 @@ impl<'a> IntoIterator for &'a Entries {
     }
 }
 
-/// The same entries are the same, however they came together.
+/// Equality compares the entries, regardless of the batch that contains them.
 impl PartialEq for Entries {
     fn eq(&self, other: &Self) -> bool {
         **self == **other

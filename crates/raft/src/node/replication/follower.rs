@@ -1,5 +1,16 @@
-//! The follower's side of log replication (dissertation 3.5): it appends entries that follow a
-//! position of its own log, and acknowledges them once they are durable.
+//! The follower's side of log replication (dissertation 3.5).
+//!
+//! A follower processes an append in these steps:
+//!
+//! 1. It checks that its log contains the position that precedes the entries. If not, it rejects
+//!    the append with a hint of where the logs may match.
+//! 2. It skips the entries that it already has, truncates its log at the first conflicting entry,
+//!    and appends the rest.
+//! 3. It advances its commit index, but only over entries that are known to match the leader's.
+//! 4. It acknowledges the entries once they are durable.
+//!
+//! The leader counts only acknowledged entries toward a commit, so a crash before step 4 loses
+//! nothing on which a commit relies.
 
 use crate::node::Node;
 use crate::node::events::Event;
@@ -9,7 +20,7 @@ use crate::node::replication::Entries;
 use crate::node::role::{Lag, Role};
 use crate::node::types::{Entry, EntryKind, Index, Member, Position};
 
-/// An append of the leader, after [`Node::validate`].
+/// An append from the leader of the current term that has passed [`Node::validate`].
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(in crate::node) struct AppendRequest {
     pub(in crate::node) previous: Position,
@@ -28,7 +39,7 @@ impl Node {
         }
     }
 
-    /// Processes the appends that have waited for the disk, as far as it takes them now.
+    /// Processes the postponed appends for which the disk now has capacity.
     pub(in crate::node) fn resume_appends(&mut self) {
         while let Some((from, append)) = self.take_postponed() {
             self.process_append(from, append, false);
@@ -37,7 +48,7 @@ impl Node {
 
     fn process_append(&mut self, from: Member, received: AppendRequest, is_commit_notice: bool) {
         if self.snapshots.is_installing() {
-            // The log is about to be replaced: nothing is appended or acknowledged.
+            // A snapshot is about to replace the log, so nothing is appended or acknowledged.
             return;
         }
         if self.contradicts_commit(&received) {
@@ -45,11 +56,14 @@ impl Node {
         }
         let AppendRequest { previous, entries, commit, heartbeat_seq } = received;
         if previous.index < self.log.start().index {
-            // What precedes our log is committed, and so is all up to our commit index: the
-            // leader holds the very same there.
+            // The previous entry is compacted, so the consistency check is impossible. However, the
+            // leader has every committed entry (leader completeness, 3.6.3), so the logs match up
+            // to this server's commit index. The leader continues from there.
             self.accept(from, self.commit, commit);
             return;
         }
+        // This is the consistency check (3.5). If both logs contain `previous`, they are identical
+        // up to it, and appending the leader's entries preserves log matching.
         if !self.log.holds(previous) {
             let hint = self.log.highest_with_term_at_most(previous.index, previous.term);
             self.send(from, Message::AppendRejected { previous: previous.index, hint });
@@ -75,7 +89,8 @@ impl Node {
     }
 
     /// Whether an append only raises the commit index. It needs no response, because an earlier
-    /// append has requested one for its position. If that is lost, the next heartbeat repeats it.
+    /// append has already triggered the acknowledgement of its position. If that acknowledgement is
+    /// lost, the next heartbeat triggers another.
     fn is_commit_notice(&self, append: &AppendRequest) -> bool {
         let Role::Follower(follower) = &self.role else { return false };
         append.entries.is_empty()
@@ -84,9 +99,11 @@ impl Node {
             && append.previous.index <= follower.verified
     }
 
-    /// Reports that this server lacks committed entries, once, when the first of them arrives. An
-    /// append that waited in a socket while this process was stopped carries an old commit index,
-    /// so that is compared with all that was verified since, not with this append alone.
+    /// Reports once that this server lacks committed entries, when the first of them arrives.
+    ///
+    /// An append that was buffered in a socket while this process was paused carries a stale commit
+    /// index. The commit index is therefore compared with the highest verified index, not with the
+    /// end of this append.
     fn report_lag(&mut self, leader: Member, first_new: Option<Index>, commit: Index) {
         let Role::Follower(follower) = &mut self.role else { return };
         if let Some(from) = first_new.filter(|first| *first <= commit)
@@ -102,9 +119,11 @@ impl Node {
         };
     }
 
-    /// As many of the entries as fit on the disk. The leader sends the others again. Entries that
-    /// the log holds already take no space. The empty entry of a new leader has a reserve, since
-    /// without it nothing could even be read; and so have entries of earlier terms before it: see
+    /// Returns the longest prefix of `entries` that fits on the disk. The leader resends the rest.
+    ///
+    /// Entries that are already in the log need no space. Entries other than commands are always
+    /// accepted, because no read can be served until a new leader's empty entry is committed.
+    /// Commands of earlier terms precede that entry, so they may use a reserve: see
     /// [`Node::set_earlier_terms_reserve`].
     fn take_while_fits(&mut self, mut entries: Entries) -> Entries {
         if entries.bytes() <= self.free_bytes_as_follower() {
@@ -113,7 +132,7 @@ impl Node {
         let (mut free_bytes, mut reserve) =
             (self.free_bytes_as_follower(), self.space.earlier_terms_left);
         let term = self.hard_state.term;
-        let mut has_place = |entry: &Entry| {
+        let mut fits = |entry: &Entry| {
             if entry.kind != EntryKind::Command || self.log.holds(entry.position()) {
                 return true;
             }
@@ -126,14 +145,14 @@ impl Node {
             *source = left.unwrap_or(*source);
             left.is_some()
         };
-        let fitting = entries.iter().take_while(|entry| has_place(entry)).count();
+        let fitting = entries.iter().take_while(|entry| fits(entry)).count();
         entries.truncate(fitting);
         self.space.earlier_terms_left = reserve;
         entries
     }
 
-    /// Adds what is new of entries whose predecessor this log holds. False when they cannot be
-    /// what a leader sent.
+    /// Appends the new entries of an append that has passed the consistency check. Returns false,
+    /// and appends nothing, if a configuration entry cannot be decoded.
     fn take_entries(&mut self, from: Member, mut entries: Entries) -> bool {
         let known = entries.iter().take_while(|entry| self.log.holds(entry.position())).count();
         if self.repair.is_damaged() {
@@ -150,6 +169,8 @@ impl Node {
                 configurations.push((entry.index, configuration));
             }
         }
+        // Only a conflict truncates the log (3.5). A delayed or duplicated append may end before
+        // entries that this server has already acknowledged, and those must stay.
         entries.skip_first(known);
         if let Some(first) = entries.first().map(|entry| entry.index)
             && first <= self.log.last().index
@@ -164,8 +185,11 @@ impl Node {
         true
     }
 
-    /// Removes entries that conflict with the leader's: only from the first conflicting one on
-    /// (microsoft/CCF#5991), and never a committed one.
+    /// Removes the entries after `after`, where the first conflict with the leader's log begins.
+    /// Truncating any earlier could remove acknowledged entries (microsoft/CCF#5991).
+    ///
+    /// A committed entry never conflicts, because the leader has all of them (3.6.3). If a
+    /// configuration entry is removed, the previous configuration takes effect again (4.1).
     fn truncate_after(&mut self, after: Index) {
         assert!(
             after >= self.commit,
@@ -189,8 +213,11 @@ impl Node {
         }
     }
 
-    /// This log equals the leader's up to `verified`: acknowledge once it is durable, and commit
-    /// as far as *this* append proves.
+    /// Records that this log matches the leader's up to `verified`, and acknowledges that index.
+    ///
+    /// The commit index advances no further than `verified`. Later entries may be left over from an
+    /// earlier leader, and differ from those that the current leader has committed at their
+    /// indexes.
     pub(in crate::node) fn accept(&mut self, from: Member, verified: Index, commit: Index) {
         if let Role::Follower(follower) = &mut self.role {
             follower.verified = follower.verified.max(verified);
@@ -199,8 +226,8 @@ impl Node {
         self.commit_to(commit.min(verified));
     }
 
-    /// Tells the leader, once that is durable, that this log equals its own up to `verified`, and
-    /// that it counts only below the first entry that is damaged.
+    /// Acknowledges the log up to `verified` once it is durable. If an entry is corrupt, only the
+    /// entries before it count toward a commit.
     pub(in crate::node) fn acknowledge(&mut self, leader: Member, verified: Index) {
         let matched = verified.min(self.repair.intact_through());
         self.send_when_durable(
@@ -213,7 +240,8 @@ impl Node {
         );
     }
 
-    /// Tells the leader that this server still followed it when it saw this sequence number.
+    /// Acknowledges a new heartbeat sequence number. This confirms only the term and not the log,
+    /// so it does not wait for entries to become durable.
     fn ack_heartbeat(&mut self, from: Member, heartbeat_seq: u64) {
         if let Role::Follower(follower) = &mut self.role
             && heartbeat_seq > follower.seq_acked

@@ -1,12 +1,14 @@
-//! A leader that lacks a committed entry. Raft rules that out, but only if disks keep what they
-//! have stored. If most of them are replaced with older copies, those servers can elect a leader
-//! before any peer reports the rollback.
+//! Detects a fork: a leader that lacks a committed entry. Leader completeness (dissertation 3.6.3)
+//! rules this out, but only if disks keep their data. If a majority of the disks is replaced with
+//! older copies, those servers can elect a leader before any peer reports the rollback.
 //!
-//! The server that notices may have the only copy of acknowledged writes. It keeps its log, and
-//! ignores all messages until it is restarted. Without a leader, it confirms no read.
+//! The server that detects the fork may have the only copy of acknowledged writes. It therefore
+//! keeps its log, and ignores all messages until it is restarted. It has no leader in that state,
+//! so it confirms no reads.
 //!
-//! The check needs an entry of the leader with another term. A snapshot therefore lists the latest
-//! terms before it. A fork is not found if the committed entry has the same term in both logs.
+//! Detection needs an index at which the leader's entry has a different term from the committed
+//! one. For this reason, a snapshot lists the latest terms that it covers. A fork goes undetected
+//! if the entry has the same term in both logs.
 
 use std::iter::once;
 
@@ -40,7 +42,8 @@ impl Node {
         positions.take_while(is_committed).any(|position| self.differs_at(position))
     }
 
-    /// Of a compacted entry, only an upper bound of its term is known.
+    /// Whether this log is known to have a different term at that index. For a compacted entry,
+    /// only an upper bound on its term is known.
     pub(in crate::node) fn differs_at(&self, Position { index, term }: Position) -> bool {
         match self.log.term(index) {
             Some(own) => own != term,

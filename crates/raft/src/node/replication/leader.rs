@@ -1,5 +1,8 @@
-//! The leader's side of log replication (dissertation 3.5): it sends each follower the entries that
-//! the follower lacks, heartbeats, and its commit index.
+//! The leader's side of log replication (dissertation 3.5).
+//!
+//! The leader sends each follower the entries that it lacks, heartbeats, and the commit index. It
+//! first probes for the last position that both logs have in common, and then pipelines the entries
+//! after that position (10.2.2). It never overwrites or removes entries at the end of its own log.
 
 use crate::node::election::Transfer;
 use crate::node::events::Event;
@@ -9,13 +12,13 @@ use crate::node::role::Role;
 use crate::node::types::{Entry, EntryKind, FetchId, Index, Member, Payload, Position};
 use crate::node::{FetchPurpose, Node};
 
-/// Why a leader looks for something to send.
+/// The reason why a leader checks for messages to send.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::node) enum SendTrigger {
-    /// Something happened.
+    /// The node has processed an input, or a tick has passed while entries are uncommitted.
     Event,
-    /// Time passed, and all entries are committed: followers that do not know that are told now.
-    /// Under load, the next entries carry the commit index.
+    /// A tick has passed and all entries are committed, so followers with a stale commit index are
+    /// sent the current one. Under load, the next entries carry it instead.
     Tick,
 }
 
@@ -27,6 +30,7 @@ impl Node {
         leader.heartbeat_elapsed += 1;
         if leader.heartbeat_elapsed >= self.config.heartbeat_ticks {
             leader.heartbeat_elapsed = 0;
+            // Reads must wait until an entry of this term is committed (6.4).
             if commit >= leader.term_start {
                 leader.pending_reads.begin(commit);
             } else {
@@ -43,15 +47,16 @@ impl Node {
         self.replicate(if is_idle { SendTrigger::Tick } else { SendTrigger::Event });
     }
 
-    /// Appends an entry of this leader's own term; the disk and the followers get it at the next
-    /// drain, both at the same time (10.2.1).
+    /// Appends an entry of the current term. The next drain passes it to the disk and to the
+    /// followers in parallel (10.2.1).
     pub(in crate::node) fn append_own(&mut self, kind: EntryKind, payload: Payload) {
         let index = self.log.last().index.next();
         self.log.append(Entry { index, term: self.hard_state.term, kind, payload }.into());
     }
 
-    /// Has a leader tell `follower` the current commit index as soon as it has sent it those
-    /// entries, instead of at the next tick. Call it when a client of that follower waits for them.
+    /// Makes a leader send the current commit index to `follower` as soon as it has sent the
+    /// entries up to that index, instead of at the next tick. Call it when a client of that
+    /// follower waits for those entries.
     pub fn expedite_commit(&mut self, follower: Member) {
         if let Role::Leader(leader) = &mut self.role
             && let Some(progress) = leader.progress.get_mut(&follower)
@@ -65,7 +70,7 @@ impl Node {
         self.config.in_flight_bytes_max = bytes;
     }
 
-    /// Sends every follower what it lacks and may be sent now.
+    /// Sends each follower the messages that are due, within the limits of flow control.
     pub(in crate::node) fn replicate(&mut self, trigger: SendTrigger) {
         let Role::Leader(leader) = &self.role else { return };
         let (last, start) = (self.log.last().index, self.log.start().index);
@@ -83,11 +88,12 @@ impl Node {
         for member in members {
             self.offer_if_compacted(member);
             while !self.withholds_log_from(member) && self.send_entries(member) {}
-            self.send_news(member, trigger);
+            self.send_control_messages(member, trigger);
         }
     }
 
-    /// Sends one message of entries, if there are any to send. True when more may follow.
+    /// Sends one append with entries, if possible. Returns whether it did, in which case more may
+    /// follow.
     fn send_entries(&mut self, member: Member) -> bool {
         let last = self.log.last().index;
         let Role::Leader(leader) = &mut self.role else { return false };
@@ -101,7 +107,7 @@ impl Node {
         let from = progress.next();
         let Some(entries) = self.log.slice(from, last, self.config.message_bytes_max) else {
             if self.repair.is_corrupt(from) {
-                // It goes on as soon as the entry is found.
+                // Replication resumes once the entry is repaired.
                 return false;
             }
             let to = self.log.window_first().previous();
@@ -118,7 +124,8 @@ impl Node {
         true
     }
 
-    /// Sends entries that were read back for a follower, if it still wants them.
+    /// Sends entries that were read from the disk, if they are still the next ones for the
+    /// follower.
     pub(in crate::node) fn on_fetched_for_follower(
         &mut self,
         member: Member,
@@ -132,7 +139,7 @@ impl Node {
         }
         let next = progress.next();
         if next <= self.log.start().index {
-            // What it follows was compacted meanwhile.
+            // The log was compacted past these entries during the read.
             return self.offer_if_compacted(member);
         }
         let current = |entry: &Entry| self.log.holds(entry.position());
@@ -141,8 +148,9 @@ impl Node {
         }
     }
 
-    /// Sends what needs no entries: a heartbeat, a snapshot offer, a commit index.
-    fn send_news(&mut self, member: Member, trigger: SendTrigger) {
+    /// Sends a snapshot offer if one is due, and an empty append if a heartbeat or a new commit
+    /// index is due.
+    fn send_control_messages(&mut self, member: Member, trigger: SendTrigger) {
         let Role::Leader(leader) = &mut self.role else { return };
         let Some(progress) = leader.progress.get_mut(&member) else { return };
         if let Some(snapshot) = progress.take_offer_due() {
@@ -163,7 +171,8 @@ impl Node {
         let Role::Leader(leader) = &mut self.role else { return };
         let heartbeat_seq = leader.pending_reads.heartbeat_seq();
         let Some(progress) = leader.progress.get_mut(&member) else { return };
-        // One that waits for a snapshot holds no position of this log yet.
+        // A follower that needs a snapshot has no known position in this log, so the start of the
+        // log is used.
         let index = match progress.needs_snapshot() {
             true => self.log.start().index,
             false => progress.next().previous(),
@@ -179,7 +188,8 @@ impl Node {
         self.send(member, Message::Append { previous, entries, commit, heartbeat_seq });
     }
 
-    /// The follower's log equals this leader's up to `verified`; it counts up to `matched`.
+    /// Handles an acknowledgement. The follower's log matches this log up to `verified`, and counts
+    /// toward a commit up to `matched`.
     pub(in crate::node) fn on_append_accepted(
         &mut self,
         from: Member,
@@ -196,12 +206,12 @@ impl Node {
             return;
         }
         let in_flight_before = progress.in_flight_bytes();
-        let news = progress.on_accepted(matched, verified, start);
+        let has_advanced = progress.on_accepted(matched, verified, start);
         progress.on_delivered(in_flight_before, &self.config);
         if progress.take_caught_up() {
             self.events.push(Event::FollowerCaughtUp { follower: from.id, at: matched });
         }
-        if news {
+        if has_advanced {
             self.advance_commit();
         }
         self.promote_if_caught_up(from);
@@ -213,11 +223,14 @@ impl Node {
         previous: Index,
         hint: Position,
     ) {
+        // If the hint is the rejected position itself, the logs match and the follower's disk is
+        // full.
         if hint.index == previous && self.log.holds(hint) {
             return self.on_follower_without_space(from);
         }
         let last = self.log.last().index;
-        // Of our own log, too, nothing above the hint's term can match: go back over it at once.
+        // The follower's terms up to the hint are at most `hint.term`, so no entry of a later term
+        // in this log can match. The next probe skips all of them.
         let agree = self.log.highest_with_term_at_most(hint.index, hint.term);
         let Role::Leader(leader) = &mut self.role else { return };
         let Some(progress) = leader.progress.get_mut(&from) else { return };
@@ -229,9 +242,12 @@ impl Node {
         }
     }
 
-    /// Another start of this server answers than before, over a new connection, and nothing of the
-    /// earlier one comes any more. Its disk may have lost what that acknowledged: it is asked what
-    /// it holds, sent what it lacks, and counted anew. What is committed stays committed.
+    /// Reports that `member` has restarted. Call it once the new start has connected and no more
+    /// messages of the previous start can arrive.
+    ///
+    /// The member's disk may have lost entries that the previous start acknowledged. The leader
+    /// therefore probes its log again, and counts only new acknowledgements. The commit index does
+    /// not decrease.
     pub fn on_restarted(&mut self, member: Member) {
         let last = self.log.last().index;
         if let Role::Leader(leader) = &mut self.role

@@ -1,34 +1,37 @@
-//! The node's view of the log: the term of every entry, and the entries themselves as far back as
-//! memory allows. Older entries are asked for with a fetch.
+//! The in-memory view of the log: the term of every entry, and a window of the most recent entries.
+//! Older entries are read from the disk with a fetch.
 
 use std::collections::VecDeque;
 
 use crate::node::replication::Entries;
 use crate::node::types::{Entry, Index, Position, Term};
 
-/// Invariants, asserted where they could break:
-/// - indexes are contiguous from `start.index + 1` to `last`, terms never fall;
-/// - `runs` names the first index of each term, ascending, and covers every entry;
-/// - `window` holds a suffix of the log: if it is not empty, its last entry is the log's last;
-/// - none of the batches in `window` is empty.
+/// The log of a node.
+///
+/// These invariants are asserted by the methods that could break them:
+/// - Indexes are contiguous from `start.index + 1` to `last`, and terms never decrease.
+/// - `runs` lists the first index of each term in ascending order, and covers every entry.
+/// - `window` is a suffix of the log: unless it is empty, it ends with the last entry.
+/// - No batch in `window` is empty.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(in crate::node) struct Log {
     /// The position before the first entry that still exists.
     start: Position,
     /// The first position of each run of equal terms.
     runs: Vec<Position>,
-    /// The end of the log; `start` when it is empty.
+    /// The last position of the log, or `start` if the log is empty.
     last: Position,
-    /// The recent entries, in the batches in which they came.
+    /// The most recent entries, in the batches in which they were appended.
     window: VecDeque<Entries>,
-    /// What the window's entries count for.
+    /// The total size of the entries in `window`.
     window_bytes: u64,
-    /// A committed entry that this log had before the start. It may have lost that entry since.
+    /// A committed entry that this log contained before the server started. The disk may have lost
+    /// that entry since.
     pub(in crate::node) floor: Position,
 }
 
 impl Log {
-    /// The log as storage found it. `runs` and `recent` must agree; see [`Log::check`].
+    /// Creates the log from its stored state, without validating it; see [`Log::check`].
     pub(in crate::node) fn restore(
         start: Position,
         runs: Vec<Position>,
@@ -41,7 +44,7 @@ impl Log {
         Self { start, runs, last, window, window_bytes, floor }
     }
 
-    /// Whether the invariants hold, for a log that comes from outside; says what is wrong.
+    /// Checks the invariants of a restored log, and describes the first violation.
     pub(in crate::node) fn check(&self) -> Result<(), String> {
         let mut previous = self.start;
         for (number, run) in self.runs.iter().enumerate() {
@@ -96,13 +99,14 @@ impl Log {
         self.last
     }
 
-    /// The first index that is in memory; one past the end when nothing is.
+    /// The first index that is in memory, or the index after the last entry if the window is empty.
     pub(in crate::node) fn window_first(&self) -> Index {
         let oldest = self.window.front().and_then(|batch| batch.first());
         oldest.map_or(self.last.index.next(), |entry| entry.index)
     }
 
-    /// The term of the entry at `index`; also of the position before the first one.
+    /// The term of the entry at `index`, or `None` if the index is outside the log. The term of
+    /// `start` is also available.
     pub(in crate::node) fn term(&self, index: Index) -> Option<Term> {
         if index == self.start.index {
             return Some(self.start.term);
@@ -114,18 +118,21 @@ impl Log {
         self.runs.get(run).map(|run| run.term)
     }
 
-    /// Whether this log holds that very entry.
+    /// Whether this log has an entry with that index and term.
     pub(in crate::node) fn holds(&self, position: Position) -> bool {
         self.term(position.index) == Some(position.term)
     }
 
-    /// The highest position at or below `index` whose term is at most `term`. Where two logs
-    /// differ at `index`, nothing above it can be common to both: the other side's entry there
-    /// has `term`, and terms never fall along a log.
+    /// Returns the highest position at or below `index` whose term is at most `term`, but never a
+    /// position before `start`.
+    ///
+    /// Suppose that another log has `term` at `index`. Terms never decrease, so all of its earlier
+    /// entries have at most that term. The two logs therefore cannot match anywhere between the
+    /// returned position and `index`.
     pub(in crate::node) fn highest_with_term_at_most(&self, index: Index, term: Term) -> Position {
         let limit = index.min(self.last.index);
         let below = self.runs.partition_point(|run| run.term <= term);
-        // Everything before the first run of a later term has a term of at most `term`.
+        // All entries before the first run of a later term have a term of at most `term`.
         let end = self.runs.get(below).map_or(self.last.index, |run| run.index.previous());
         let index = limit.min(end).max(self.start.index);
         Position { index, term: self.term(index).unwrap_or(self.start.term) }
@@ -151,7 +158,7 @@ impl Log {
         }
     }
 
-    /// Removes everything above `index`.
+    /// Removes all entries after `index`.
     pub(in crate::node) fn truncate_after(&mut self, index: Index) {
         assert!(
             index >= self.start.index && index <= self.last.index,
@@ -174,7 +181,7 @@ impl Log {
         self.last = Position { index, term };
     }
 
-    /// Drops everything up to `index`, which a snapshot covers.
+    /// Removes all entries up to `index`, which a snapshot covers.
     pub(in crate::node) fn compact(&mut self, index: Index) {
         let term = self.term(index);
         assert!(
@@ -185,20 +192,20 @@ impl Log {
         );
         let Some(term) = term else { return };
         self.start = Position { index, term };
-        let gone = self.runs.partition_point(|run| run.index <= index);
-        // The run that `index` stands in goes on behind it, if there is anything behind it.
-        let goes_on = gone > 0
+        let removed_runs = self.runs.partition_point(|run| run.index <= index);
+        // If the run that contains `index` continues after it, that run needs a new first position.
+        let run_continues = removed_runs > 0
             && index < self.last.index
-            && self.runs.get(gone).is_none_or(|next| next.index > index.next());
-        self.runs.drain(..gone);
-        if goes_on {
+            && self.runs.get(removed_runs).is_none_or(|next| next.index > index.next());
+        self.runs.drain(..removed_runs);
+        if run_continues {
             self.runs.insert(0, Position { index: index.next(), term });
         }
-        while self.window_first() <= index && self.forget_oldest() {}
+        while self.window_first() <= index && self.evict_oldest() {}
     }
 
-    /// Forgets the oldest entry in memory; false if there is none.
-    fn forget_oldest(&mut self) -> bool {
+    /// Evicts the oldest entry from memory. Returns false if the window is empty.
+    fn evict_oldest(&mut self) -> bool {
         let Some(batch) = self.window.front_mut() else { return false };
         self.window_bytes -= batch.first().map_or(0, Entry::bytes);
         batch.skip_first(1);
@@ -206,15 +213,15 @@ impl Log {
         true
     }
 
-    /// Drops everything. The log goes on after `position`.
+    /// Removes all entries. The log continues after `position`.
     pub(in crate::node) fn reset(&mut self, position: Position) {
         *self =
             Self { floor: self.floor, ..Self::restore(position, Vec::new(), position, Vec::new()) };
     }
 
-    /// Entries from `from` to `to` as far as `bytes_max` allows, at least one. `None` when the
-    /// first of them is no longer in memory. Those that came in one batch are shared; only where
-    /// batches meet are entries copied.
+    /// Returns the entries in `from..=to`, limited to `bytes_max` but including at least the first.
+    /// Returns `None` if the first entry is no longer in memory. The result shares the original
+    /// batch, and is copied only if it spans several batches.
     pub(in crate::node) fn slice(&self, from: Index, to: Index, bytes_max: u64) -> Option<Entries> {
         if from > to {
             return Some(Entries::default());
@@ -254,12 +261,13 @@ impl Log {
         Some(entries.into())
     }
 
-    /// Forgets the oldest batches in memory while all count for more than `bytes_max`, but none
-    /// that ends above `limit`. The entries up to `limit` must be durable.
+    /// Evicts the oldest batches while the window exceeds `bytes_max`, but no batch that ends after
+    /// `limit`. The entries up to `limit` must be durable, so that they can be read back.
     pub(in crate::node) fn evict(&mut self, bytes_max: u64, limit: Index) {
-        let may_go = |batch: &mut Entries| batch.last().is_none_or(|last| last.index <= limit);
+        let is_evictable =
+            |batch: &mut Entries| batch.last().is_none_or(|last| last.index <= limit);
         while self.window_bytes > bytes_max
-            && let Some(oldest) = self.window.pop_front_if(may_go)
+            && let Some(oldest) = self.window.pop_front_if(is_evictable)
         {
             self.window_bytes -= oldest.bytes();
         }
@@ -271,7 +279,7 @@ mod tests {
     use super::*;
     use crate::node::types::{EntryKind, Payload};
 
-    /// A log whose entries, from index 1, have these terms.
+    /// Returns a log whose entries, starting at index 1, have these terms.
     fn log_of(terms: &[u64]) -> Log {
         let mut log =
             Log::restore(Position::default(), Vec::new(), Position::default(), Vec::new());
@@ -318,7 +326,7 @@ mod tests {
         assert_eq!(log.term(Index(1)), Some(Term(1)), "terms outlive the entries in memory");
     }
 
-    /// Every compaction of a log, against one that never had what went.
+    /// Compares the log after every possible compaction with the uncompacted log.
     #[test]
     fn a_compacted_log_is_the_rest_of_the_log() {
         let terms = [1, 1, 3, 3, 3, 6];

@@ -1,13 +1,14 @@
-//! The log, and how followers get it (dissertation 3.5, 3.6).
+//! Log replication (dissertation 3.5, 3.6).
 //!
-//! - `propose`: how a command enters the leader's log, and how committed entries are applied.
-//! - `leader`: what a leader sends; `progress` is what it knows of each follower.
-//! - `follower`: what a follower does with an append; `postponed` has those that wait for its disk.
-//! - `contact`: why a message that arrives slowly causes no election.
-//! - `fork`: what a follower does if its leader lacks a committed entry.
-//! - `commit`: which entries are committed.
-//! - `orphaned_proposals`: what became of proposals whose leader leads no more.
-//! - `log`, `entries`: the node's view of the log, and entries that are shared, not copied.
+//! - `propose`: appending commands to the leader's log, and applying committed entries.
+//! - `leader`: sending entries and heartbeats. `progress` tracks the state of each follower.
+//! - `follower`: processing appends. `postponed` queues those that wait for the disk.
+//! - `contact`: preventing elections while a large message arrives slowly.
+//! - `fork`: detecting a leader that lacks a committed entry.
+//! - `commit`: the commit rule.
+//! - `orphaned_proposals`: the outcome of proposals whose leader has stepped down.
+//! - `log`: the in-memory view of the log.
+//! - `entries`: batches of entries that are shared without copying.
 
 mod commit;
 mod contact;

@@ -1,18 +1,21 @@
-//! Proposals whose leader stepped down. Later leaders decide whether they are committed, and a
-//! server that stays in its cluster soon learns it from the entries that are committed at their
-//! indexes.
+//! Determines the outcome of proposals whose leader has stepped down. Later leaders decide whether
+//! they are committed, and the former leader learns the result as its own commit index advances.
 //!
-//! Why that is sound. An entry is named by index and term. If the very entry of a proposal is
-//! committed, the proposal happened. If another entry is committed at its index, it never will
-//! (state machine safety). Neither will any that was proposed behind it in the same term: a log
-//! that holds one of those holds all before it (log matching), and no leader's log lacks a
-//! committed entry. Nor will one that follows a committed entry of a later term, because the terms
-//! in a log never decrease.
+//! An index and a term identify an entry, so the committed entries decide each proposal:
 //!
-//! A client is better served by an early *unknown* than by a late answer, since it may ask another
-//! server again under the same name. So a server that lost its quorum reports *unknown* at once.
-//! Every other waits for an election timeout, in which a successor ordinarily commits its first
-//! entry. If a snapshot replaces the log, the outcome is unknown.
+//! - If the committed entry at its index has its term, the proposal is committed.
+//! - If that entry has another term, the proposal will never be committed (state machine safety).
+//! - In that case, neither will any later proposal of the same term. A log that contains one of
+//!   them also contains the superseded entry (log matching), so it lacks the committed entry and
+//!   cannot be the log of a future leader.
+//! - If an entry of a later term is committed before its index, the proposal will never be
+//!   committed, because the terms in a log never decrease.
+//!
+//! An early *unknown* is more useful to a client than a late result, because the client can retry
+//! on another server with the same sequence number. A leader that has lost its quorum therefore
+//! reports *unknown* immediately. Any other former leader waits for up to an election timeout,
+//! which is normally enough for a successor to commit its first entry. If a snapshot replaces the
+//! entries, their terms are lost and the outcome is unknown.
 
 use std::collections::VecDeque;
 
@@ -21,25 +24,25 @@ use crate::node::actions::{ProposalEnded, ProposalOutcome};
 use crate::node::events::StepDown;
 use crate::node::types::{Index, Term};
 
-/// Proposals that are remembered at most. Further ones end as unknown at once.
+/// The maximum number of tracked proposals. Further ones are reported as unknown immediately.
 const ORPHANS_MAX: u64 = 8192;
 
-/// What former leaderships left undecided.
+/// The undecided proposals from the terms that this server has led.
 ///
-/// Invariants: no run is empty, each is above the commit index, and together they have no more
-/// than `ORPHANS_MAX` proposals.
+/// Invariants: no range is empty, each is above the commit index, and together they contain at most
+/// `ORPHANS_MAX` proposals.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(in crate::node) struct OrphanedProposals {
     ranges: VecDeque<ProposalRange>,
 }
 
-/// Proposals of one term that follow each other in the log.
+/// Consecutive proposals of one term.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 struct ProposalRange {
     term: Term,
     first: Index,
     last: Index,
-    /// Ticks until it is unknown.
+    /// The remaining ticks until the outcome is reported as unknown.
     ticks: u32,
 }
 
@@ -54,23 +57,24 @@ impl ProposalRange {
 }
 
 impl OrphanedProposals {
-    /// Ticks until time alone ends one.
+    /// The number of ticks until the next range times out.
     pub(in crate::node) fn ticks_until_due(&self) -> Option<u32> {
         self.ranges.iter().map(|range| range.ticks).min()
     }
 }
 
 impl Node {
-    /// This leader stops: what becomes of its proposals from `first` on is for others to decide.
+    /// Starts to track the proposals from `first` on, when this leader steps down. Those that are
+    /// not tracked are reported as unknown.
     pub(in crate::node) fn orphan_proposals(&mut self, first: Index, reason: Option<StepDown>) {
-        let told = self.ended.len();
+        let already_ended = self.ended.len();
         self.end_proposals(first, self.log.last().index, ProposalOutcome::Unknown);
         if matches!(reason, None | Some(StepDown::NoQuorum)) {
             return;
         }
         let mut left = ORPHANS_MAX
             - self.orphaned_proposals.ranges.iter().map(ProposalRange::count).sum::<u64>();
-        for ProposalEnded { indexes, term, outcome } in self.ended.split_off(told) {
+        for ProposalEnded { indexes, term, outcome } in self.ended.split_off(already_ended) {
             let (first, last) = indexes.into_inner();
             let range = ProposalRange { term, first, last, ticks: self.config.election_ticks_min };
             let kept = range.count().min(left);
@@ -83,7 +87,7 @@ impl Node {
         }
     }
 
-    /// Everything up to `to` is committed, and the log holds it.
+    /// Reports the proposals that are decided now that the local log is committed up to `to`.
     pub(in crate::node) fn resolve_orphans(&mut self, to: Index) {
         if self.orphaned_proposals.ranges.is_empty() {
             return;
@@ -105,7 +109,7 @@ impl Node {
         self.orphaned_proposals.ranges = left;
     }
 
-    /// A snapshot at `to` covers what was committed up to there.
+    /// Reports the proposals up to `to` as unknown, because a snapshot has replaced those entries.
     pub(in crate::node) fn end_orphans_in_snapshot(&mut self, to: Index) {
         for range in std::mem::take(&mut self.orphaned_proposals.ranges) {
             let last = range.last.min(to);
@@ -117,7 +121,7 @@ impl Node {
         }
     }
 
-    /// A tick: what was not decided in time is unknown.
+    /// Advances the timeouts by one tick, and reports expired proposals as unknown.
     pub(in crate::node) fn tick_orphans(&mut self) {
         let Self { orphaned_proposals, ended, .. } = self;
         orphaned_proposals.ranges.retain_mut(|range| {

@@ -1,6 +1,8 @@
-//! Appends that arrive faster than a follower writes. The log accepts a limited amount per write,
-//! and a leader has more than that in flight on a long link. A refusal would make the leader send
-//! all of it again, and report a full disk.
+//! A queue for appends that arrive faster than the follower can write them.
+//!
+//! The log accepts a limited number of bytes per write, and on a high-latency link the leader has
+//! more than that in flight. Rejecting the excess would make the leader resend it, and would
+//! falsely report a full disk.
 
 use std::collections::VecDeque;
 
@@ -9,7 +11,7 @@ use crate::node::Node;
 use crate::node::role::Role;
 use crate::node::types::Member;
 
-/// The appends of the current leader that wait, oldest first, and the size of their entries.
+/// The queued appends of the current leader, oldest first, and the total size of their entries.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(in crate::node) struct PostponedAppends {
     appends: VecDeque<AppendRequest>,
@@ -23,7 +25,8 @@ impl PostponedAppends {
 }
 
 impl Node {
-    /// Returns the append, unless it must wait for the disk or behind others that do.
+    /// Returns the append if it can be processed now. Otherwise queues it, or drops it if the queue
+    /// is full, which is equivalent to a lost message.
     pub(super) fn postpone_for_disk(&mut self, append: AppendRequest) -> Option<AppendRequest> {
         let must_wait = self.waits_for_disk(&append);
         let Role::Follower(follower) = &mut self.role else { return Some(append) };
@@ -31,7 +34,8 @@ impl Node {
         if appends.is_empty() && !must_wait {
             return Some(append);
         }
-        // A later append says all that a heartbeat does, so a hung disk gathers no heartbeats.
+        // A later append supersedes a heartbeat, so heartbeats do not accumulate while the disk
+        // hangs.
         appends.pop_back_if(|last| last.entries.is_empty());
         if *bytes < self.config.in_flight_total_bytes_max {
             *bytes += append.entries.bytes();
@@ -40,7 +44,7 @@ impl Node {
         None
     }
 
-    /// Takes the oldest append and its sender, if it need not wait any longer.
+    /// Removes and returns the oldest append and its sender, if the append can be processed now.
     pub(super) fn take_postponed(&mut self) -> Option<(Member, AppendRequest)> {
         let Role::Follower(follower) = &self.role else { return None };
         follower.postponed.appends.front().filter(|first| !self.waits_for_disk(first))?;

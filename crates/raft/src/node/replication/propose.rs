@@ -1,5 +1,5 @@
-//! What enters the log of a leader and what leaves it for the state machine: proposals, with every
-//! reason for which one is refused, and the portions in which committed entries are applied.
+//! The two ends of the write path: appending proposals to the leader's log, and handing committed
+//! entries to the state machine in batches.
 
 use std::ops::Range;
 
@@ -9,78 +9,78 @@ use crate::node::role::Role;
 use crate::node::types::{Entry, EntryKind, Index, NodeId, Payload};
 use crate::node::{FetchPurpose, Node};
 
-/// This part of the window always stays, so that a server that has just been elected can send the
-/// latest entries without reading its log.
+/// The in-memory window is never evicted below about `window_bytes_max` divided by this value, so a
+/// newly elected leader can send recent entries without reading the disk.
 const IDLE_WINDOW_DIVISOR: u64 = 16;
 
-/// Why a batch of proposals was refused. Nothing of it entered the log.
+/// Why a batch of proposals was rejected. None of its commands was appended to the log.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ProposeError {
-    /// Only a leader takes proposals.
+    /// Only the leader accepts proposals.
     #[error(
         "not the leader{}",
         .leader.map(|id| format!("; the leader is {id}")).unwrap_or_default()
     )]
     NotLeader {
-        /// The leader of this term, as far as it is known.
+        /// The leader of the current term, if it is known.
         leader: Option<NodeId>,
     },
-    /// A command is larger than the log takes.
+    /// A command exceeds the size limit.
     #[error("the command is too large: {bytes} bytes (limit {bytes_max})")]
     TooLarge {
-        /// Its size.
+        /// The size of the command.
         bytes: u64,
-        /// What the log takes.
+        /// The maximum size of a command.
         bytes_max: u64,
     },
-    /// The disk has no space for it.
+    /// The disk has no space for the batch.
     #[error("no space: the batch needs {bytes} bytes, but only {free_bytes} are available")]
     NoSpace {
-        /// What the batch takes.
+        /// The size of the batch.
         bytes: u64,
-        /// What there is.
+        /// The available space.
         free_bytes: u64,
     },
-    /// The files of the only voter's log were removed while it ran.
+    /// The log files of the only voter were removed while it was running.
     #[error(
         "a part of the server's data directory was removed, so it refuses all writes and has the \
          only copy of the data in memory; do not stop it before you have saved a snapshot"
     )]
     LogRemoved,
-    /// So much is waiting to be committed that this batch does not fit beside it.
+    /// The batch would exceed the limit on uncommitted bytes.
     #[error("overloaded: too many uncommitted bytes: {bytes} (limit {bytes_max})")]
     Overloaded {
-        /// What waits.
+        /// The size of the uncommitted proposals.
         bytes: u64,
-        /// What may.
+        /// The limit.
         bytes_max: u64,
     },
-    /// Leadership is being transferred, for an election timeout at most.
+    /// A leadership transfer is in progress. It takes at most an election timeout.
     #[error("a leadership transfer to {to} is in progress; try again shortly")]
     Transferring {
-        /// Who is about to lead.
+        /// The target of the transfer.
         to: NodeId,
     },
-    /// The membership cannot be changed so, or not now.
+    /// The membership change is invalid, or is not possible at the moment.
     #[error(transparent)]
     Membership(#[from] ChangeError),
 }
 
 impl Node {
-    /// Appends a batch of commands to the log, if this node leads. Each ends exactly once, in
-    /// [`Actions::ended`](crate::node::Actions::ended).
+    /// Appends a batch of commands to the leader's log, and returns their indexes. The outcome of
+    /// each is reported exactly once, in [`Actions::ended`](crate::node::Actions::ended).
     ///
     /// # Errors
-    /// The whole batch was refused and nothing of it entered the log.
+    /// Returns an error if the batch is rejected. None of its commands is appended in that case.
     pub fn propose(&mut self, batch: Vec<Payload>) -> Result<Range<Index>, ProposeError> {
         self.propose_within(batch, self.free_bytes())
     }
 
-    /// [`propose`](Self::propose) for deletes: commands that make the state smaller. On a nearly
-    /// full disk they may use the [reserve](crate::node::DeleteReserve).
+    /// Like [`propose`](Self::propose), for commands that make the state smaller. On a nearly full
+    /// disk they may use the [reserve](crate::node::DeleteReserve).
     ///
     /// # Errors
-    /// The whole batch was refused and nothing of it entered the log.
+    /// Returns an error if the batch is rejected. None of its commands is appended in that case.
     pub fn propose_deletes(&mut self, batch: Vec<Payload>) -> Result<Range<Index>, ProposeError> {
         self.propose_within(batch, self.free_bytes_for_deletes())
     }
@@ -103,7 +103,8 @@ impl Node {
             return Err(ProposeError::TooLarge { bytes: largest, bytes_max });
         }
         let bytes_max = self.config.uncommitted_bytes_max;
-        // A batch may pass the limit only alone, so that no batch is too large for ever.
+        // A batch may exceed the limit if nothing else is uncommitted. Otherwise a large batch
+        // could never be accepted.
         if leader.uncommitted_bytes > 0 && leader.uncommitted_bytes + bytes > bytes_max {
             let bytes = leader.uncommitted_bytes;
             return Err(ProposeError::Overloaded { bytes, bytes_max });
@@ -126,14 +127,14 @@ impl Node {
         Ok(first..end)
     }
 
-    /// The largest command that is taken, in bytes.
+    /// The maximum size of a command, in bytes.
     #[must_use]
     pub fn command_bytes_max(&self) -> u64 {
         self.config.command_bytes_max
     }
 
-    /// Bytes of entries that may be proposed beside what waits to be committed. Without anything
-    /// waiting, one command may be larger.
+    /// The bytes that can still be proposed within the limit on uncommitted bytes. If nothing is
+    /// uncommitted, a single batch may be larger.
     #[must_use]
     pub fn uncommitted_bytes_left(&self) -> u64 {
         let waiting = match &self.role {
@@ -143,7 +144,7 @@ impl Node {
         self.config.uncommitted_bytes_max.saturating_sub(waiting)
     }
 
-    /// Whether this node leads and does not transfer leadership.
+    /// Checks that this node is the leader, still has its log, and is not transferring leadership.
     pub(in crate::node) fn check_takes_proposals(&self) -> Result<(), ProposeError> {
         let Role::Leader(leader) = &self.role else {
             return Err(ProposeError::NotLeader { leader: self.leader() });
@@ -155,19 +156,19 @@ impl Node {
         }
     }
 
-    /// The state machine has applied everything up to `index`, which was the last one handed out.
+    /// Reports that the state machine has applied all entries up to `index`.
     ///
     /// # Panics
-    /// It was not: to say that more or less was applied than was handed out loses or repeats
-    /// entries.
+    /// Panics if `index` is not the last index that was handed out, because entries would then be
+    /// skipped or applied twice.
     pub fn on_applied(&mut self, index: Index) {
         assert!(index == self.applying, "all that was handed out is applied, to {}", self.applying);
         self.applied = index;
         self.assert_invariants();
     }
 
-    /// Frees the memory of old entries. The whole window is used only while the state machine lags,
-    /// or a follower of this leader.
+    /// Evicts old entries from memory. The full window is used only while the state machine or a
+    /// follower of this leader lags.
     pub(in crate::node) fn evict_entries(&mut self) {
         let (bytes_max, durable) = (self.config.window_bytes_max, self.durability.durable());
         self.log.evict(bytes_max, durable);
@@ -178,17 +179,18 @@ impl Node {
         self.log.evict(bytes_max / IDLE_WINDOW_DIVISOR, unneeded);
     }
 
-    /// The applied entries from `from` on that are not on this server's disk yet, and are therefore
-    /// in memory.
+    /// Returns applied entries in `from..=to` from memory. An entry that is not durable on this
+    /// server yet is always in memory.
     pub(crate) fn unsynced_entries(&self, from: Index, to: Index, bytes_max: u64) -> Entries {
         self.log.slice(from, to.min(self.applying), bytes_max).unwrap_or_default()
     }
 
-    /// Takes committed entries for the state machine, one portion at a time, up to the first
-    /// corrupt entry.
+    /// Returns the next batch of committed entries for the state machine. Only one batch is
+    /// outstanding at a time, and it ends before the first corrupt entry.
     ///
-    /// They need not be on this server's disk. A majority has stored them, so this server receives
-    /// the same entries again if it loses them in a crash. A slow disk therefore delays no client.
+    /// The entries need not be durable on this server. A majority has stored them, so this server
+    /// receives the same entries again if it loses them in a crash. A slow local disk therefore
+    /// does not delay clients.
     pub(in crate::node) fn take_apply(&mut self) -> Entries {
         let to = self.commit.min(self.repair.intact_through());
         let may_apply = self.snapshots.may_apply() && self.applying == self.applied;

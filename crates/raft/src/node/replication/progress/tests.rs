@@ -1,4 +1,4 @@
-//! What a leader concludes about one follower, step by step.
+//! Tests of the state transitions of `Progress`.
 
 use super::*;
 use crate::node::types::{Position, Term};
@@ -113,8 +113,8 @@ fn a_follower_that_needs_a_snapshot_gets_no_entries_until_it_reaches_the_log() {
     assert_eq!((progress.next(), progress.offer()), (Index(9), None));
 }
 
-/// Its log may be whole and reach beyond the snapshot already, so how far it has come says
-/// nothing; that it does not ask any more does.
+/// The follower's log may already extend beyond the snapshot, so its matched index does not show
+/// whether it has the snapshot. Only the end of its requests does.
 #[test]
 fn an_offer_to_a_follower_without_state_ends_when_it_does_not_ask_any_more() {
     let position = Position { index: Index(3), term: Term(1) };
