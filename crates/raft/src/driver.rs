@@ -13,37 +13,37 @@ use crate::replica::{
 };
 use crate::storage::state_machine::StateMachine;
 
-/// Something for the replica.
+/// An input to the replica.
 #[derive(Debug)]
 pub enum Input {
     /// A message from another server.
     Message(Envelope),
-    /// A message about a snapshot from another server.
+    /// A snapshot transfer message from another server.
     Snapshot(SnapshotEnvelope),
-    /// A part of a message from this server has arrived; see
+    /// A part of a message from this member has arrived; see
     /// [`Node::on_receiving`](crate::node::Node::on_receiving).
     Receiving(Member),
-    /// The same for a message about a snapshot.
+    /// A part of a snapshot transfer message from this member has arrived.
     ReceivingSnapshot(Member),
-    /// The connection over which snapshots came from this server is gone.
+    /// The snapshot connection to or from this member was lost.
     SnapshotStreamLost(Member),
     /// A command to replicate.
     Propose(Token, Payload),
     /// A read to confirm.
     Read(ReadId),
-    /// A change of the membership.
+    /// A membership change.
     Change(Token, Change),
-    /// Leadership is to go to this voter.
+    /// A request to transfer leadership to this voter.
     Transfer(Token, NodeId),
-    /// Leadership is to go to whichever voter holds most of the log.
+    /// A request to transfer leadership to the voter with the most up-to-date log.
     TransferToAny(Token),
-    /// The process that led this term as this member is known to be gone; see
+    /// The process of this member, which led this term, has exited; see
     /// [`Node::on_leader_crashed`](crate::node::Node::on_leader_crashed).
     LeaderCrashed(Member, Term),
-    /// Another start of this server answers than before, and nothing of the earlier one comes any
-    /// more; see [`Node::on_restarted`](crate::node::Node::on_restarted).
+    /// This member has restarted, and no more messages from its previous process will arrive; see
+    /// [`Node::on_restarted`](crate::node::Node::on_restarted).
     Restarted(Member),
-    /// The following messages of this server come from this start; see
+    /// The following messages of this member come from this start; see
     /// [`Node::on_start`](crate::node::Node::on_start).
     Started(Member, Start),
 }
@@ -56,18 +56,18 @@ impl Input {
     }
 }
 
-/// The time that has passed since any fixed moment; it never goes back.
+/// A monotonic clock, which returns the time since an arbitrary fixed instant.
 pub type Clock = Arc<dyn Fn() -> Duration + Send + Sync>;
 
-/// A replica and the time it lives in. All times are those of one clock.
+/// A replica and the clock that generates its ticks. All times are readings of that clock.
 ///
 /// Dropping a driver waits for the log's background writes. The directory can be opened again once
 /// the driver, its [`DataDir`](crate::storage::DataDir) and every job taken from it are dropped.
 ///
 /// # Example
 ///
-/// A cluster of one, on the disk. What comes from sockets in a server is put into the inbox by
-/// hand here.
+/// This example runs a single-server cluster on disk. It fills the inbox directly, whereas a server
+/// would fill it from its sockets.
 ///
 /// ```
 /// use std::hash::{BuildHasher, RandomState};
@@ -147,16 +147,16 @@ pub struct Driver<M: StateMachine> {
     replica: Replica<M>,
     clock: Clock,
     tick: Duration,
-    /// The time up to which ticks were given.
+    /// The time up to which ticks have been delivered.
     ticked: Duration,
     ticks_per_turn_max: u32,
 }
 
 impl<M: StateMachine> Driver<M> {
-    /// Drives `replica` from now on. A `tick` is a heartbeat divided by
-    /// [`heartbeat_ticks`](crate::node::Config::heartbeat_ticks), of which there are
-    /// [ten](crate::node::Config::TICKS_PER_HEARTBEAT) unless it was set otherwise: all times of
-    /// the node, the election timeout among them, are multiples of it.
+    /// Creates a driver for `replica`. `tick` is the heartbeat interval divided by
+    /// [`heartbeat_ticks`](crate::node::Config::heartbeat_ticks), which is
+    /// [ten](crate::node::Config::TICKS_PER_HEARTBEAT) by default. All timeouts of the node,
+    /// including the election timeout, are multiples of `tick`.
     pub fn new(mut replica: Replica<M>, tick: Duration, clock: Clock) -> Self {
         let ticks_per_turn_max = replica.node().heartbeat_ticks();
         let ticked = clock();
@@ -167,7 +167,7 @@ impl<M: StateMachine> Driver<M> {
         Self { replica, clock, tick, ticked, ticks_per_turn_max }
     }
 
-    /// Drives `replica` from now on, by the clock of the operating system; see [`new`](Self::new).
+    /// Creates a driver that uses the system's monotonic clock; see [`new`](Self::new).
     pub fn in_real_time(replica: Replica<M>, tick: Duration) -> Self {
         let begun = Instant::now();
         Self::new(replica, tick, Arc::new(move || begun.elapsed()))
@@ -200,10 +200,11 @@ impl<M: StateMachine> Driver<M> {
     /// call as a **reading of the driver's [`Clock`]**, not as a time to wait. Use
     /// [`poll`](Self::poll) unless you have passed your own clock to [`new`](Self::new).
     ///
-    /// What came counts before the time that passed: after a pause (a stopped process, a slow
-    /// disk) the heartbeats that waited in the sockets are seen first, and of the time that was
-    /// missed at most one heartbeat passes. Time may run late, but never early. The time that the
-    /// disk takes within a turn is left to the next, before which the sockets are read again.
+    /// Inputs are handled before ticks. After a pause, such as a suspended process or a slow disk,
+    /// the node therefore sees the heartbeats that waited in the sockets before its election timer
+    /// advances. One turn delivers at most one heartbeat interval of ticks and drops the rest, so
+    /// timers may fire late but never early. Time spent on the disk during a turn is counted in the
+    /// next turn, after the caller has read the sockets again.
     ///
     /// # Errors
     /// The replica has stopped, in this call or earlier; see [`Fatal`].
@@ -232,14 +233,14 @@ impl<M: StateMachine> Driver<M> {
             }
         }
         let mut has_more = self.replica.run_once(transport)?;
-        // A write that was put off for answers waits for them also where time has passed.
+        // A deferred write must wait until the caller has taken the completions, even after a tick.
         if self.pass_time(now) && !self.replica.write_deferred() {
             has_more = self.replica.run_once(transport)?;
         }
         Ok(match has_more {
             true => now,
-            // Never later than what one turn can make up for: time that a turn cannot give is
-            // taken for a pause, and lost.
+            // The deadline is at most `ticks_per_turn_max` ticks away, because the next turn would
+            // treat any further ticks as a pause and drop them.
             false => {
                 let ticks = self.replica.ticks_until_due().min(self.ticks_per_turn_max);
                 self.ticked + self.tick * ticks
@@ -247,7 +248,7 @@ impl<M: StateMachine> Driver<M> {
         })
     }
 
-    /// Gives the ticks that are due; true when there were any.
+    /// Delivers the ticks that are due, and returns whether there were any.
     fn pass_time(&mut self, now: Duration) -> bool {
         let mut ticks = 0;
         while self.ticked + self.tick <= now && ticks < self.ticks_per_turn_max {
@@ -261,18 +262,18 @@ impl<M: StateMachine> Driver<M> {
         ticks > 0
     }
 
-    /// Work that takes long, to be run anywhere and brought back; see [`Replica::take_job`].
+    /// Returns the next long-running job, which may run on any thread; see [`Replica::take_job`].
     pub fn take_job(&mut self) -> Option<Job<M>> {
         self.replica.take_job()
     }
 
-    /// A job was run; it took this long. A turn should follow.
+    /// Handles the result of a job that ran for `took`. The caller should then run a turn.
     pub fn finish_job(&mut self, done: JobDone<M>, took: Duration) {
         self.replica.finish_job(done, took);
     }
 
-    /// Runs all the work that takes long here and now. That is simple, and fits where the state is
-    /// small; meanwhile this server hears nobody. A turn should follow.
+    /// Runs all pending jobs on the calling thread. The server handles no messages meanwhile, so
+    /// this is suitable only for a small state. The caller should then run a turn.
     pub fn run_jobs(&mut self) {
         while let Some(job) = self.take_job() {
             let begun = (self.clock)();
@@ -281,17 +282,17 @@ impl<M: StateMachine> Driver<M> {
         }
     }
 
-    /// Takes what has happened to snapshots, for people.
+    /// Takes the snapshot events since the last call, for logging.
     pub fn take_snapshot_events(&mut self) -> Vec<SnapshotEvent> {
         self.replica.take_snapshot_events()
     }
 
-    /// Takes what has completed.
+    /// Takes the completions since the last call.
     pub fn take_completions(&mut self) -> Vec<Completion<M::Reply>> {
         self.replica.take_completions()
     }
 
-    /// Takes what has happened, for people.
+    /// Takes the events since the last call, for logging.
     pub fn take_events(&mut self) -> Vec<Event> {
         self.replica.take_events()
     }
@@ -301,13 +302,13 @@ impl<M: StateMachine> Driver<M> {
         &self.replica
     }
 
-    /// The replica, for what has no part in the turns; whatever follows from it is carried out in
-    /// the next one.
+    /// The replica, for operations that have no [`Input`]. The next turn executes any resulting
+    /// actions.
     pub fn replica_mut(&mut self) -> &mut Replica<M> {
         &mut self.replica
     }
 
-    /// Stops, giving the replica back.
+    /// Consumes the driver and returns the replica.
     pub fn stop(self) -> Replica<M> {
         self.replica
     }

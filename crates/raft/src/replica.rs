@@ -1,6 +1,6 @@
-//! Carries out what a node asks for: a node, its log on the disk and the state machine, in one
-//! piece that knows no socket, no clock and no thread. The same replica runs in production and
-//! under test; only what is handed to it differs.
+//! Combines a node, its on-disk log and the state machine, and executes the node's actions. A
+//! replica has no sockets, clock or threads of its own. The caller supplies them, so the same code
+//! runs in production and in tests.
 //!
 //! Read this file first; `proposals` batches commands, `apply` passes them to the state machine,
 //! `snapshots` writes and installs snapshots, `space` reserves disk space for them,
@@ -49,39 +49,41 @@ use apply::Unapplied;
 use snapshots::Snapshots;
 use space::gives_space_back;
 
-/// Drains in one call. An ordinary turn takes four: send and write, acknowledge, apply, no more.
+/// The maximum number of times that one `run_once` call drains the node's actions. A typical turn
+/// needs four: send and write, acknowledge, apply, and a last one that finds no actions.
 const DRAINS_MAX: u32 = 8;
 
-/// Names a proposal for its client.
+/// An ID, chosen by the caller, that matches a request with its [`Completion`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Token(pub u64);
 
-/// The end of something that was asked of a replica. Each request has exactly one.
+/// The outcome of a request to a replica. Each request has exactly one completion.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Completion<R> {
     /// A proposal was applied at an index, with this reply.
     Applied(Token, Index, R),
-    /// A proposal never entered the log, or lost its place there to an entry of another leader: it
-    /// will not be applied. The second is told as [`ProposeError::NotLeader`].
+    /// A proposal will never be applied: it was not appended to the log, or another leader's entry
+    /// has replaced it. The latter is reported as [`ProposeError::NotLeader`].
     Refused(Token, ProposeError),
-    /// This server stopped leading before the proposal was committed, and did not learn in time
-    /// what became of it. It may yet be committed.
+    /// The outcome of a proposal is unknown, typically because this server lost leadership before
+    /// the entry was committed. The proposal may have been committed, or may be committed later.
     Unknown(Token),
-    /// A read may be answered now.
+    /// The read index is confirmed and applied, so the read may be served now.
     ReadReady(ReadId),
-    /// A read could not be confirmed; nothing happened.
+    /// Leadership changed before the read was confirmed. The read can be retried.
     ReadLost(ReadId, LeadershipChanged),
-    /// A read was not begun, since nobody is known who could confirm it.
+    /// A read was rejected, because no leader is known that could confirm it.
     ReadRefused(ReadId, ReadError),
-    /// A change of the membership ended so. A refused one is told as a refused proposal.
+    /// A membership change has ended with this outcome. A rejected change is reported as
+    /// [`Completion::Refused`].
     Changed(Token, ChangeOutcome),
-    /// A transfer of leadership ended so.
+    /// A leadership transfer has ended with this outcome.
     Transferred(Token, TransferEnded),
-    /// A transfer of leadership was not begun.
+    /// A leadership transfer was rejected.
     TransferRefused(Token, TransferError),
 }
 
-/// A member of a founded cluster.
+/// A member of a bootstrapped cluster.
 ///
 /// Invariants:
 /// - entries are applied in order, each once, and only when they are committed;
@@ -91,17 +93,16 @@ pub enum Completion<R> {
 pub struct Replica<M: StateMachine> {
     node: Node,
     log: LogStore,
-    /// `None` while what it would start from is damaged.
+    /// `None` while the local snapshots are corrupt and the replica waits for one from the leader.
     machine: Option<M>,
     snapshots: Snapshots<M>,
-    /// Proposals that entered the log, by the term and index they were given. Those of former
-    /// leaderships come first.
+    /// The pending proposals in the log, ordered by term and index.
     proposed: VecDeque<Proposed>,
     /// Commands for the next batches.
     queued: VecDeque<(Token, Payload)>,
-    /// How long the oldest of them has waited.
+    /// The ticks since `queued` was last empty.
     queued_ticks: u32,
-    /// Changes whose end was not told yet, by their joint configurations; likewise transfers.
+    /// The pending membership changes, each with the index of its joint configuration.
     changing: VecDeque<(Index, Token)>,
     transferring: VecDeque<Token>,
     /// Committed entries that the state machine has not been given yet.
@@ -109,33 +110,33 @@ pub struct Replica<M: StateMachine> {
     /// Confirmed reads that wait for the state machine.
     reads: BTreeMap<Index, Vec<ReadId>>,
     completions: Vec<Completion<M::Reply>>,
-    /// The next write waits until what has completed is taken; at most once for each write.
+    /// The pending write was deferred so that the caller can take the completions first. Each write
+    /// is deferred at most once.
     write_deferred: bool,
     events: Vec<Event>,
     disk_timer: DiskTimer,
-    /// Ticks that went by while the disk was waited for, which the node was not told of yet.
+    /// The ticks spent blocked on the disk that have not been reported to the node.
     blocked_ticks: u64,
     announced_commit: Index,
     /// The error that has stopped this replica.
     failure: Option<Fatal>,
 }
 
-/// A proposal that entered the log: under which term, where, and what its maker calls it.
+/// The term, index and token of a proposal in the log.
 type Proposed = (Term, Index, Token);
 
-/// Ticks since any fixed moment, to tell how long the disk has kept a replica from its work.
+/// A monotonic clock in ticks, which measures how long a replica is blocked on the disk.
 pub type DiskTimer = Box<dyn Fn() -> u64 + Send>;
 
 impl<M: StateMachine> Replica<M> {
-    /// A replica that continues from what is on the disk. `seed` decides its election timeouts.
+    /// Creates a replica from the state loaded from disk. `seed` randomizes its election timeouts.
     ///
-    /// Commands may have no more than `config` says, and no more than the log takes as a record:
-    /// what a leader lets in must find its place in its own log. A follower whose log takes less
-    /// than its leader's ignores what is too large for it, and says so in an event.
+    /// The size of a command is limited both by `config` and by the log's maximum record size,
+    /// because a leader must be able to store every command that it accepts. A follower with a
+    /// lower limit than its leader ignores entries that are too large, and reports an event.
     ///
     /// # Errors
-    /// What is on the disk does not hang together, or is not that of the member which `config`
-    /// names.
+    /// The state on disk is inconsistent, or belongs to a different member or boot than `config`.
     pub fn new(
         mut config: Config,
         loaded: StartupState<M>,
@@ -178,9 +179,8 @@ impl<M: StateMachine> Replica<M> {
         })
     }
 
-    /// Has everything measured for which this replica stands still: writes, what is read back or
-    /// put back, segments that are waited for. Without a stopwatch that takes no time, as on a
-    /// disk that exists in memory only.
+    /// Sets the clock that measures blocking disk operations: writes, reads, repairs and waits for
+    /// a new segment. By default these count as instantaneous, which suits an in-memory disk.
     pub fn set_disk_timer(&mut self, disk_timer: DiskTimer) {
         self.disk_timer = disk_timer;
     }
@@ -195,7 +195,7 @@ impl<M: StateMachine> Replica<M> {
         self.node.set_priority(priority);
     }
 
-    /// A tenth of a heartbeat has passed.
+    /// Advances time by one tick, which is a tenth of the heartbeat interval by default.
     pub fn tick(&mut self) {
         self.node.tick();
         self.queued_ticks = self.queued_ticks.saturating_add((!self.queued.is_empty()).into());
@@ -238,45 +238,45 @@ impl<M: StateMachine> Replica<M> {
         }
     }
 
-    /// The process that led `term` as `leader` is known to be gone; see
+    /// Reports that the process of `leader`, which led `term`, has exited; see
     /// [`Node::on_leader_crashed`].
     pub fn on_leader_crashed(&mut self, leader: Member, term: Term) {
         self.node.on_leader_crashed(leader, term);
     }
 
-    /// Another start of this server answers than before; see [`Node::on_restarted`].
+    /// Reports that `member` has restarted; see [`Node::on_restarted`].
     pub fn on_restarted(&mut self, member: Member) {
         self.node.on_restarted(member);
     }
 
-    /// A part of a message has arrived; see [`Node::on_receiving`].
+    /// Reports that a part of a message has arrived; see [`Node::on_receiving`].
     pub fn on_receiving(&mut self, from: Member) {
         self.node.on_receiving(from);
     }
 
-    /// A client of `follower` waits for what is committed; see [`Node::expedite_commit`].
+    /// Reports that a client of `follower` waits for a commit; see [`Node::expedite_commit`].
     pub fn expedite_commit(&mut self, follower: Member) {
         self.node.expedite_commit(follower);
     }
 
-    /// Goes on as another incarnation of this server; see [`Node::reincarnate`].
+    /// Continues as another incarnation of this server; see [`Node::reincarnate`].
     pub fn reincarnate(&mut self, incarnation: Incarnation) {
         self.node.reincarnate(incarnation);
     }
 
-    /// All voters have taken these incarnations; see [`Node::set_replacements`].
+    /// Reports the new incarnations of all voters; see [`Node::set_replacements`].
     pub fn set_replacements(&mut self, replacements: Configuration) {
         self.node.set_replacements(replacements);
     }
 
-    /// Asks for a command to be replicated. All that come before the next
-    /// [`run_once`](Self::run_once) share one batch. The command's checksum is computed here; the
-    /// given one is ignored.
+    /// Queues a command for replication. Commands that are queued before the next
+    /// [`run_once`](Self::run_once) are batched. The checksum of `command` is ignored and
+    /// recomputed.
     pub fn propose(&mut self, token: Token, command: Payload) {
         self.queued.push_back((token, Payload::new(command.bytes)));
     }
 
-    /// Asks for leadership to be handed to a voter.
+    /// Requests a leadership transfer to the voter `to`.
     pub fn transfer_leadership(&mut self, token: Token, to: NodeId) {
         match self.node.transfer_leadership(to) {
             Ok(()) => self.transferring.push_back(token),
@@ -284,7 +284,7 @@ impl<M: StateMachine> Replica<M> {
         }
     }
 
-    /// Asks for leadership to be handed to whichever voter holds most of the log.
+    /// Requests a leadership transfer to the voter with the most up-to-date log.
     pub fn transfer_to_any(&mut self, token: Token) {
         match self.node.transfer_to_any() {
             Ok(_) => self.transferring.push_back(token),
@@ -292,22 +292,26 @@ impl<M: StateMachine> Replica<M> {
         }
     }
 
-    /// Asks for a linearizable read.
+    /// Requests a linearizable read.
     pub fn read(&mut self, id: ReadId) {
         if let Err(error) = self.node.request_read(id) {
             self.completions.push(Completion::ReadRefused(id, error));
         }
     }
 
-    /// Carries out what the node asks for, until it asks for nothing more or so much was done
-    /// that messages should be looked at first: a long way to catch up must not keep a leader
-    /// from its heartbeats. Messages leave before the disk is waited for, so that followers write
-    /// while this server does. So do answers: where something has completed and there is more to
-    /// write, this returns in between, once for each write. What nobody here waits for is applied
-    /// last, since others may wait for what this server writes.
+    /// Executes the node's actions until none remain or a work limit is reached. The limit lets the
+    /// caller handle messages and ticks, so that a long catch-up does not delay heartbeats.
     ///
-    /// Returns whether there is more to do without any further input: then it is to be called again
-    /// at once.
+    /// The work is ordered to minimize latency:
+    ///
+    /// - Messages are sent before the log is written, so that followers write in parallel with the
+    ///   leader.
+    /// - If completions are ready when a write is pending, the call returns first, so that clients
+    ///   get their responses without waiting for the disk. This happens at most once per write.
+    /// - If no local request is pending, entries are applied last, because other servers may be
+    ///   waiting for this server's write.
+    ///
+    /// Returns whether more work is ready without further input. If so, call it again immediately.
     ///
     /// # Errors
     /// The replica has stopped, in this call or earlier.
@@ -403,7 +407,7 @@ impl<M: StateMachine> Replica<M> {
         if !self.log.is_removed() {
             self.use_log(fetch, compact, append).or_else(|error| self.on_log_error(error))?;
         }
-        // What a write has taken is told with it, from when it was handed in.
+        // If a write is pending, `write` reports the blocked time, including that of the submit.
         if !self.log.is_pending() {
             self.report_blocked();
         }
@@ -433,7 +437,7 @@ impl<M: StateMachine> Replica<M> {
         Ok(())
     }
 
-    /// Has the log write what was submitted, and tells the node what is durable.
+    /// Writes the submitted appends, and tells the node which of them are durable.
     fn write(&mut self) -> Result<(), LogError> {
         self.write_deferred = false;
         let tickets = self.on_disk(LogStore::complete)?;
@@ -446,7 +450,7 @@ impl<M: StateMachine> Replica<M> {
         Ok(())
     }
 
-    /// Has the log do something for which this replica may stand still, and measures that.
+    /// Runs a log operation that may block, and adds its duration to `blocked_ticks`.
     fn on_disk<T>(&mut self, work: impl FnOnce(&mut LogStore) -> T) -> T {
         let begun = (self.disk_timer)();
         let done = work(&mut self.log);
@@ -455,7 +459,7 @@ impl<M: StateMachine> Replica<M> {
         done
     }
 
-    /// What was no write counts as well, before anything else follows from it.
+    /// Reports the accumulated blocked time to the node. It includes operations other than writes.
     fn report_blocked(&mut self) {
         let blocked = std::mem::take(&mut self.blocked_ticks);
         self.node.on_blocked(u32::try_from(blocked).unwrap_or(u32::MAX));
@@ -469,8 +473,7 @@ impl<M: StateMachine> Replica<M> {
         }
     }
 
-    /// Runs the write that waits for it, where the disk is
-    /// [the owner's to run](crate::storage::LogIo::Manual).
+    /// Runs the pending write, if the log uses [manual I/O](crate::storage::LogIo::Manual).
     pub fn run_flush(&mut self) {
         self.log.run_flush();
     }
@@ -486,7 +489,7 @@ impl<M: StateMachine> Replica<M> {
         self.log.write_mode()
     }
 
-    /// Whether a write waits for what has completed to be taken.
+    /// Whether a write was deferred so that the caller can take the completions first.
     #[must_use]
     pub fn write_deferred(&self) -> bool {
         self.write_deferred
@@ -506,7 +509,7 @@ impl<M: StateMachine> Replica<M> {
         self.log.written_bytes
     }
 
-    /// Takes what has completed.
+    /// Takes the completions since the last call.
     pub fn take_completions(&mut self) -> Vec<Completion<M::Reply>> {
         std::mem::take(&mut self.completions)
     }
@@ -517,24 +520,24 @@ impl<M: StateMachine> Replica<M> {
         &self.completions
     }
 
-    /// Takes what has happened, for people.
+    /// Takes the events since the last call, for logging.
     pub fn take_events(&mut self) -> Vec<Event> {
         std::mem::take(&mut self.events)
     }
 
-    /// The state machine; `None` while its snapshots are damaged and it waits for one of another
-    /// server.
+    /// The state machine, or `None` while the local snapshots are corrupt and the replica waits for
+    /// one from another server.
     pub fn machine(&self) -> Option<&M> {
         self.machine.as_ref()
     }
 
-    /// The same, mutably. The caller must not change the replicated state.
+    /// The state machine, for mutation. The caller must not change the replicated state.
     #[doc(hidden)]
     pub fn machine_mut(&mut self) -> Option<&mut M> {
         self.machine.as_mut()
     }
 
-    /// Ticks until the passing of time alone makes this replica do something.
+    /// The number of ticks until the next timer expires.
     #[must_use]
     pub fn ticks_until_due(&self) -> u32 {
         let is_busy = self.snapshots.is_busy() || self.unapplied.is_paused();
@@ -546,7 +549,7 @@ impl<M: StateMachine> Replica<M> {
         &self.node
     }
 
-    /// The node at this moment.
+    /// The current status of the node.
     pub fn status(&self) -> Status {
         self.node.status()
     }

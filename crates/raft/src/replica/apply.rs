@@ -7,7 +7,7 @@ use super::{Completion, Fatal, Replica};
 use crate::node::{Config, Entries, Entry, EntryKind};
 use crate::storage::state_machine::{SlowCommand, StateMachine};
 
-/// The portion of committed entries that the node has handed out.
+/// The batch of committed entries that the node has released for applying.
 ///
 /// Invariant: the state machine has applied the first `applied_count` entries. The node learns of
 /// that only when all are applied, and takes or installs no snapshot until then.
@@ -20,7 +20,7 @@ pub(super) struct Unapplied<M: StateMachine> {
 
 enum Slow<M: StateMachine> {
     Running,
-    /// It runs again after this many ticks.
+    /// The command runs again after this many ticks.
     Paused(Box<dyn SlowCommand<M>>, u32),
     Done(Box<dyn SlowCommand<M>>),
 }

@@ -6,10 +6,10 @@ use crate::storage::state_machine::Undecodable;
 /// Why a replica must stop. It does no more work, and every later turn fails too.
 #[derive(Debug, thiserror::Error)]
 pub enum Fatal {
-    /// The disk cannot be trusted any more.
+    /// A log operation has failed, so the state on disk is no longer reliable.
     #[error("{0}")]
     Log(#[from] LogError),
-    /// A committed command cannot be understood.
+    /// A committed command cannot be decoded.
     #[error("{0}")]
     Undecodable(#[from] Undecodable),
 }
@@ -24,7 +24,8 @@ impl Fatal {
     }
 }
 
-/// Keeps the cause, and whether it is damage. An `io::Error` cannot be cloned.
+/// Copies the error, preserving its cause and whether it indicates corruption. `LogError` is not
+/// `Clone`, because `io::Error` is not.
 fn repeated(error: &LogError) -> LogError {
     match error {
         LogError::Append(error) => error.clone().into(),

@@ -1,5 +1,6 @@
-//! Long work: snapshots and slow commands. The owner of a replica runs each job on a helper thread,
-//! or in a later step of a simulation, and returns the result. Safety never depends on when.
+//! Long-running work, such as snapshot I/O and slow commands. The owner of a replica runs each job
+//! on a background thread, or in a later step of a simulation, and returns the result. Safety does
+//! not depend on when a job runs.
 
 use std::io;
 
@@ -9,15 +10,15 @@ use crate::node::{Configuration, Member, Position, SnapshotId, SnapshotPoint};
 use crate::storage::state_machine::{BackgroundWork, SlowCommand, StateMachine};
 use crate::storage::{Lacking, SnapshotError, SnapshotStore};
 
-/// Work to be run by the owner of a replica, on any thread, and brought back with
-/// [`Replica::finish_job`](super::Replica::finish_job). Until it is run or dropped, the data
-/// directory stays locked.
+/// Work that the owner of a replica runs on any thread, and whose result it passes to
+/// [`Replica::finish_job`](super::Replica::finish_job). The data directory stays locked until the
+/// job is run or dropped.
 pub struct Job<M: StateMachine> {
     pub(super) store: SnapshotStore,
     pub(super) kind: JobKind<M>,
 }
 
-/// A job that was run.
+/// The result of a [`Job`].
 pub struct JobDone<M: StateMachine> {
     pub(super) result: JobResult<M>,
 }
@@ -25,38 +26,38 @@ pub struct JobDone<M: StateMachine> {
 pub(super) enum JobKind<M: StateMachine> {
     /// Writes the state as a snapshot.
     Write { point: SnapshotPoint, terms: Vec<Position>, image: M::Image },
-    /// Holds space for the next snapshot.
+    /// Reserves disk space for the next snapshot.
     ReserveSpace { bytes: u64 },
-    /// Removes snapshots that are not needed, and holds space for the next one at once.
+    /// Removes the unneeded snapshots, and immediately reserves space for the next one.
     Prune { needed: Vec<SnapshotId>, reserve_bytes: u64 },
     /// Removes the snapshots that are older than the newest of these, and not among them.
     RemoveUnneeded(Vec<SnapshotId>),
-    /// The same as the last step of a purge.
+    /// Like `RemoveUnneeded`, as the last step of a purge.
     FinishPurge(Vec<SnapshotId>),
-    /// Removes a received snapshot that came too late.
+    /// Removes a received snapshot that the node no longer needs.
     Discard(SnapshotId),
-    /// Reads a snapshot again that a follower reported as damaged.
+    /// Verifies a snapshot that a follower reported as corrupt, or whose file is missing.
     Check(SnapshotId),
-    /// Reads a part of a snapshot, to be sent.
+    /// Reads a chunk of a snapshot for sending.
     ReadChunk { to: Member, snapshot: SnapshotId, offset: u64, bytes: u64 },
-    /// Reads an attachment of a snapshot again, which could not be sent or arrived damaged.
+    /// Verifies an attachment that could not be read for sending, or that arrived corrupt.
     CheckAttachment { snapshot: SnapshotId, file: SnapshotId },
-    /// Reads a part of an attachment, to be sent.
+    /// Reads a chunk of an attachment for sending.
     ReadAttachmentChunk { to: Member, file: SnapshotId, offset: u64, bytes: u64 },
-    /// Finds out how much of a snapshot is here already.
+    /// Determines the offset at which the transfer of a snapshot can resume.
     BeginReceiving(SnapshotId),
     /// Writes a part of a snapshot that is being received.
     WritePiece { snapshot: SnapshotId, offset: u64, pieces: Vec<Bytes> },
-    /// Makes a state machine of a snapshot that was received, unless it lacks an attachment, or
-    /// its log lacked the entry that this server has committed.
+    /// Restores a state machine from a received snapshot, unless an attachment is missing or the
+    /// snapshot comes from a log without the entry `committed`.
     FinishReceiving { snapshot: SnapshotId, committed: Position },
-    /// Verifies an attachment that was received, and gives it its name.
+    /// Verifies a received attachment, and renames it to its final name.
     FinishAttachment(SnapshotId),
     /// Writes attachments between snapshots.
     Background(BackgroundWork),
-    /// Lets go of a state machine, which takes time in proportion to its size.
+    /// Drops a state machine, which takes time in proportion to its size.
     Drop(M),
-    /// Does the slow part of a command.
+    /// Runs the slow part of a command.
     RunCommand(Box<dyn SlowCommand<M>>),
     /// Drops a finished command, with the state that it has replaced.
     DropCommand(Box<dyn SlowCommand<M>>),
@@ -84,8 +85,8 @@ pub(super) enum JobResult<M: StateMachine> {
     Discarded,
     Pruned(io::Result<()>),
     Purged(io::Result<()>),
-    /// Nobody waits for it.
-    Tidied,
+    /// A cleanup has finished. The replica does not need its result.
+    CleanedUp,
 }
 
 impl<M: StateMachine> Job<M> {
@@ -95,7 +96,7 @@ impl<M: StateMachine> Job<M> {
         matches!(self.kind, JobKind::RunCommand(_))
     }
 
-    /// Does the work. It may take as long as reading or writing the whole state.
+    /// Runs the job. This may take as long as reading or writing the whole state.
     #[must_use = "the replica makes no progress until the finished job is returned to it"]
     pub fn run(self) -> JobDone<M> {
         let Self { store, kind } = self;
@@ -106,13 +107,13 @@ impl<M: StateMachine> Job<M> {
             }
             JobKind::ReserveSpace { bytes } => JobResult::SpaceReserved(store.reserve_space(bytes)),
             JobKind::Prune { needed, reserve_bytes } => {
-                // What stays is removed with the next one.
+                // If this fails, the next prune removes the remaining files.
                 let _ = store.prune(&needed);
                 JobResult::Pruned(store.reserve_space(reserve_bytes))
             }
             JobKind::RemoveUnneeded(needed) => {
                 let _ = store.prune(&needed);
-                JobResult::Tidied
+                JobResult::CleanedUp
             }
             JobKind::FinishPurge(needed) => JobResult::Purged(store.prune(&needed).map(drop)),
             JobKind::Discard(snapshot) => {
@@ -160,11 +161,11 @@ impl<M: StateMachine> Job<M> {
             }
             JobKind::DropCommand(command) => {
                 drop(command);
-                JobResult::Tidied
+                JobResult::CleanedUp
             }
             JobKind::Drop(machine) => {
                 drop(machine);
-                JobResult::Tidied
+                JobResult::CleanedUp
             }
         };
         JobDone { result }

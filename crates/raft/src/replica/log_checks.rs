@@ -1,5 +1,5 @@
-//! Checks that the log on the disk stays what this server has written: its end, its files and their
-//! contents. The owner of the replica sets the pace.
+//! Detects changes to the log on disk: a lost tail, removed files and corrupt contents. The owner
+//! of the replica decides how often the checks run.
 
 use super::job::JobKind;
 use super::{Completion, Fatal, Replica};
@@ -29,7 +29,7 @@ impl<M: StateMachine> Replica<M> {
         Ok(self.floor_write().filter(FloorWrite::is_due))
     }
 
-    /// The path whose removal keeps the only voter from accepting proposals.
+    /// The removed path, if its removal prevents the only voter from accepting proposals.
     #[must_use]
     pub fn removed_path(&self) -> Option<&str> {
         self.log.removed_path().filter(|_| self.node.is_log_removed())
@@ -66,18 +66,19 @@ impl<M: StateMachine> Replica<M> {
         }
     }
 
-    /// The next full segment of the log to be read again, so that damage is found while others
-    /// still have what it took. It may run on any thread. `None` when all were read; the next
-    /// call begins with the oldest.
+    /// Returns a task that verifies the next full segment of the log, so that corruption is found
+    /// while other servers still have the entries. The task may run on any thread. Returns `None`
+    /// at the end of a pass; the next call starts again with the oldest segment.
     pub fn scrub(&mut self) -> Option<wal::Scrub> {
         self.log.scrub()
     }
 
-    /// Takes the outcome of a [`scrub`](Self::scrub); what was found to be damaged is asked of
-    /// the others.
+    /// Handles the result of a [`scrub`](Self::scrub), and requests any corrupt entries from the
+    /// other servers.
     ///
     /// # Errors
-    /// More than payloads is damaged, or the segment could not be read: the replica must stop.
+    /// The corruption is not limited to entry payloads, or the segment could not be read. The
+    /// replica must stop.
     pub fn on_scrubbed(&mut self, scrubbed: wal::Scrubbed) -> Result<(), Fatal> {
         self.check_running()?;
         if self.log.is_removed() {
@@ -90,7 +91,8 @@ impl<M: StateMachine> Replica<M> {
         Ok(())
     }
 
-    /// Stops, closing the log so that the next start can tell that nothing was lost.
+    /// Stops the replica and closes the log cleanly, so that the next start can verify that no
+    /// entries were lost.
     ///
     /// # Errors
     /// The disk failed, or the log was removed.

@@ -5,32 +5,32 @@ use crate::node::{Entry, Fetch, FetchId, Index};
 use crate::storage::ReadBack;
 use crate::storage::state_machine::StateMachine;
 
-/// Why entries cannot be shown.
+/// An error from [`Replica::log_entries`].
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum LogEntriesError {
-    /// The payload of this one is damaged. The other servers are asked for it.
+    /// The payload of this entry is corrupt. The replica requests it from the other servers.
     #[error("entry {0} is damaged on this server's disk; requesting it from the other servers")]
     Damaged(Index),
-    /// The log cannot be read. The replica ends.
+    /// The log cannot be read. The replica stops.
     #[error("{0}")]
     Failed(String),
 }
 
 impl<M: StateMachine> Replica<M> {
-    /// Durable or applied entries of this server's log, from `from` on: at most `count_max`, and
-    /// the first of them even if it has more than `bytes_max`. A damaged payload is requested from
-    /// the other servers. After any other error, the next [`run_once`](Self::run_once) stops this
-    /// replica.
+    /// Returns durable or applied entries of this server's log, starting at `from`. The result is
+    /// limited by `count_max` and `bytes_max`, but the first entry may exceed `bytes_max`. A
+    /// corrupt payload is requested from the other servers. After any other error, the next
+    /// [`run_once`](Self::run_once) stops this replica.
     ///
     /// # Errors
-    /// They cannot be read.
+    /// An entry is corrupt, or the log cannot be read.
     pub fn log_entries(
         &mut self,
         from: Index,
         count_max: u32,
         bytes_max: u64,
     ) -> Result<Vec<Entry>, LogEntriesError> {
-        // A snapshot that is being put in place has begun the log anew before the node knows it.
+        // During a snapshot install, the log is reset before the node learns of the reset.
         let from = from.max(self.log.start().index.next());
         let count_end = Index(from.0.saturating_add(count_max.into()).saturating_sub(1));
         if from > self.node.durable() {
@@ -56,7 +56,7 @@ impl<M: StateMachine> Replica<M> {
     }
 
     /// Keeps the entries after `index` for a reader of [`log_entries`](Self::log_entries), within
-    /// the same limits as for a follower that lags. `None` ends that.
+    /// the same limits as for a follower that lags. `None` releases them.
     #[doc(hidden)]
     pub fn hold_log_after(&mut self, index: Option<Index>) {
         self.node.hold_log_after(index);

@@ -14,13 +14,13 @@ impl<M: StateMachine> Replica<M> {
         self.node.expect_no_leader();
     }
 
-    /// Asks for a change of the membership.
+    /// Requests a membership change.
     pub fn change_membership(&mut self, token: Token, change: &Change) {
         let begun = self.node.change_membership(change);
         self.track_change(token, begun);
     }
 
-    /// Asks for a change of the reservations. It completes like a change of the membership.
+    /// Requests a change of the reservations. It completes like a membership change.
     pub fn change_reservations(&mut self, token: Token, change: &ReservationChange) {
         let begun = self.node.change_reservations(change);
         self.track_change(token, begun);

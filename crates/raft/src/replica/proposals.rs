@@ -1,5 +1,4 @@
-//! Proposals between their clients and the log: how many of those that are queued make up the
-//! next batch, and who waits for which entry.
+//! Batches queued proposals into log entries, and tracks which request waits for which entry.
 
 use std::collections::VecDeque;
 
@@ -9,8 +8,8 @@ use crate::node::{
 };
 use crate::storage::state_machine::StateMachine;
 
-/// A batch waits no longer for further commands. On a long link, waiting for the previous commit
-/// would double the latency.
+/// The maximum time that a batch waits for more commands. On a high-latency link, waiting for the
+/// previous commit would double the latency.
 const BATCH_TICKS_MAX: u32 = 2;
 
 impl<M: StateMachine> Replica<M> {
@@ -25,43 +24,45 @@ impl<M: StateMachine> Replica<M> {
         if self.queued.is_empty() || left == 0 { u32::MAX } else { left }
     }
 
-    /// Whether what is queued has to wait for what is under way.
+    /// Whether the queued commands must wait for a commit or a write that is in flight.
     fn has_to_wait(&self) -> bool {
         (self.is_small_batch() || self.waits_for_disk()) && !self.log.is_removed()
     }
 
-    /// Whether more entries are under way than are queued. Every batch costs each server a write, a
-    /// sync and a message, however small it is; so the next one grows until it is as large as all
-    /// before it that are not committed, or those are. One command does not wait for one other.
-    /// What does not fit beside them is refused and not kept.
+    /// Whether the queue is shorter than the uncommitted part of the log, and should keep growing.
+    ///
+    /// Every batch costs each server a write, a sync and a message, regardless of its size. A batch
+    /// therefore waits until it has as many entries as are uncommitted, for at most
+    /// [`BATCH_TICKS_MAX`]. A single command does not wait for a single uncommitted entry. A queue
+    /// that exceeds the size limits does not wait either, so that the excess is refused instead of
+    /// accumulating.
     fn is_small_batch(&self) -> bool {
-        let under_way = self.node.last().index.0.saturating_sub(self.node.commit().0);
+        let in_flight = self.node.last().index.0.saturating_sub(self.node.commit().0);
         self.node.role() == RoleName::Leader
-            && (self.queued.len() as u64) < under_way
+            && (self.queued.len() as u64) < in_flight
             && self.queued_ticks < BATCH_TICKS_MAX
             && self.fitting() == self.queued.len()
     }
 
-    /// Whether what is queued does not fit behind the write that is under way. It may fit
-    /// afterwards, so it is not refused.
+    /// Whether the first queued command does not fit while a write is in flight. It may fit after
+    /// that write, so it is not refused yet.
     fn waits_for_disk(&self) -> bool {
         let first = self.queued.front();
         self.log.is_flushing() && first.is_some_and(|(_, first)| self.does_not_fit(first))
     }
 
-    /// Proposes what is queued, as far as the disk takes it at once; the rest follows when that is
-    /// written. What is refused is refused by itself, and nothing beside it.
+    /// Proposes as many queued commands as the log can accept in one write. The rest follow after
+    /// that write. A command that exceeds a limit does not cause others to be refused.
     pub(super) fn propose_queued(&mut self) {
         while !self.queued.is_empty() && !self.has_to_wait() {
-            // What cannot be taken at all, or not behind those before it, goes alone, so that its
-            // refusal is its own.
+            // A command that does not fit is proposed alone, so that only it is refused.
             let count = self.fitting().max(1);
             let (tokens, batch): (Vec<Token>, Vec<Payload>) = self.queued.drain(..count).unzip();
             if self.queued.is_empty() {
                 self.queued_ticks = 0;
             }
-            // Each command fits together with all before it, so the last one decides which room
-            // counts.
+            // `fitting` checks each command against the total size up to it, so the last command
+            // determines whether the batch may use the reserve for deletes.
             let is_smaller = self.node.is_nearly_full()
                 && batch.last().is_some_and(|last| M::gives_space_back(&last.bytes));
             let proposed = match is_smaller {
@@ -85,7 +86,7 @@ impl<M: StateMachine> Replica<M> {
         }
     }
 
-    /// How many of the queued commands can be taken now.
+    /// The length of the longest prefix of the queue that the node can accept now.
     fn fitting(&self) -> usize {
         let uncommitted_bytes_left = self.node.uncommitted_bytes_left();
         let command_bytes_max = self.node.command_bytes_max();
@@ -102,7 +103,7 @@ impl<M: StateMachine> Replica<M> {
         command.bytes.len() as u64 + Entry::OVERHEAD_BYTES > self.free_bytes_for(command)
     }
 
-    /// What the disk takes of commands up to this one.
+    /// The disk space available to a batch that ends with this command.
     fn free_bytes_for(&self, command: &Payload) -> u64 {
         match self.node.is_nearly_full() && M::gives_space_back(&command.bytes) {
             true => self.node.free_bytes_for_deletes(),
@@ -113,7 +114,7 @@ impl<M: StateMachine> Replica<M> {
     pub(super) fn on_ended(&mut self, ended: &ProposalEnded) {
         let (term, leader) = (ended.term, self.node.leader());
         let completion: fn(Token, Option<NodeId>) -> Completion<M::Reply> = match ended.outcome {
-            // They complete with their reply.
+            // Committed proposals complete when they are applied.
             ProposalOutcome::Committed => return,
             ProposalOutcome::Superseded => {
                 |token, leader| Completion::Refused(token, ProposeError::NotLeader { leader })
@@ -128,15 +129,15 @@ impl<M: StateMachine> Replica<M> {
     }
 }
 
-/// Who waits for the entry at this position.
+/// Removes and returns the token of the proposal at `position`, if it was proposed here.
 pub(super) fn take_proposed(
     proposed: &mut VecDeque<Proposed>,
     position: Position,
 ) -> Option<Token> {
     let wanted = (position.term, position.index);
-    let is_it = |(term, index, _): &mut Proposed| (*term, *index) == wanted;
-    // Others are in front only where a former leadership left some undecided.
-    let found = proposed.pop_front_if(is_it).or_else(|| {
+    let is_match = |(term, index, _): &mut Proposed| (*term, *index) == wanted;
+    // The proposal is first in the queue, unless proposals of an earlier term are still undecided.
+    let found = proposed.pop_front_if(is_match).or_else(|| {
         let found = proposed.binary_search_by_key(&wanted, |(term, index, _)| (*term, *index));
         proposed.remove(found.ok()?)
     });

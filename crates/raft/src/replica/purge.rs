@@ -17,7 +17,7 @@ use crate::storage::state_machine::StateMachine;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct PurgeStatus {
-    /// What it does or waits for.
+    /// The current step.
     pub step: PurgeStep,
     /// The size of the attachments that it has yet to remove.
     pub stale_bytes: u64,
@@ -75,7 +75,7 @@ impl Purge {
         self.run.iter_mut().for_each(|run| run.has_snapshot = false);
     }
 
-    /// The files of another server may have the data again.
+    /// Restarts a running purge, because the installed files may contain the deleted data again.
     pub(super) fn on_installed(&mut self) {
         self.is_requested |= self.run.take().is_some();
     }

@@ -68,7 +68,7 @@ struct Requests {
 }
 
 impl Requests {
-    /// Whether to write a snapshot now. Attempts that change nothing become ever rarer.
+    /// Whether to write a snapshot now. Attempts that change nothing back off exponentially.
     fn is_snapshot_due(&mut self, is_wanted: bool, attached_bytes: u64) -> bool {
         self.is_open |= is_wanted;
         if !self.is_open || self.attached_bytes != attached_bytes {
@@ -190,7 +190,7 @@ impl<M: StateMachine> Replica<M> {
         let sizes = Sizes { state, snapshot: status.snapshot_bytes, stored };
         if reclaim.shrinkage.is_snapshot_due(sizes) && self.node.applied() > status.snapshot {
             self.node.want_snapshot();
-            // Cached entries lie scattered in the freed memory, where each keeps a page in use.
+            // Cached entries are scattered across the freed memory, and each one pins a page.
             self.node.evict_applied_entries();
         }
     }
@@ -211,7 +211,8 @@ impl<M: StateMachine> Replica<M> {
     /// when the snapshot was written, or if the server restarted shortly before that.
     fn release_log(&mut self) {
         let (status, tail_bytes) = (self.node.status(), self.node.tail_bytes());
-        // Segments that are smaller than the snapshot are the cheaper way for a follower to return.
+        // Segments that are smaller than the snapshot are the cheaper way for a follower to catch
+        // up.
         if let Some((through, bytes)) = self.log.segments_before(status.snapshot, tail_bytes)
             && bytes >= status.snapshot_bytes
         {

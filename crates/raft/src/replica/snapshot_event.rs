@@ -1,76 +1,76 @@
-//! What a replica reports about its snapshots.
+//! The events that a replica reports about its snapshots.
 
 use std::time::Duration;
 
 use crate::node::{Index, NodeId};
 
-/// Something that happened to a snapshot, for the people who watch.
+/// A snapshot event, for logging and monitoring.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum SnapshotEvent {
-    /// One was written, and the log that it covers was discarded.
+    /// A snapshot was written, and the log was compacted up to `log_from`.
     Written {
-        /// The last entry that it covers.
+        /// The index of the last entry that the snapshot covers.
         index: Index,
-        /// The size of its file.
+        /// The size of the snapshot file.
         bytes: u64,
-        /// How long it took.
+        /// The duration of the write.
         took: Duration,
         /// The first entry that the log still has.
         log_from: Index,
     },
-    /// One could not be written. It is tried again later.
+    /// A snapshot could not be written. The write is retried later.
     NotWritten {
-        /// Why.
+        /// The error message.
         reason: String,
     },
-    /// Another server fetches one from here, from a certain byte on.
+    /// An outgoing transfer has started or resumed.
     Sending {
-        /// The other server.
+        /// The receiver.
         to: NodeId,
-        /// The last entry that it covers.
+        /// The index of the last entry that the snapshot covers.
         index: Index,
-        /// Where it begins or goes on.
+        /// The offset at which the transfer starts or resumes.
         offset: u64,
-        /// The size of its file.
+        /// The size of the snapshot file.
         bytes: u64,
     },
-    /// The last byte of it has left.
+    /// The last byte of the snapshot file was sent.
     Sent {
-        /// The other server.
+        /// The receiver.
         to: NodeId,
-        /// The last entry that it covers.
+        /// The index of the last entry that the snapshot covers.
         index: Index,
-        /// The size of its file.
+        /// The size of the snapshot file.
         bytes: u64,
     },
-    /// This server fetches one from another, from a certain byte on.
+    /// An incoming transfer has started or resumed.
     Receiving {
-        /// The other server.
+        /// The sender.
         from: NodeId,
-        /// The last entry that it covers.
+        /// The index of the last entry that the snapshot covers.
         index: Index,
-        /// Where it begins or goes on.
+        /// The offset at which the transfer starts or resumes.
         offset: u64,
-        /// The size of its file.
+        /// The size of the snapshot file.
         bytes: u64,
     },
-    /// All of it is here, whole, and was made into a state machine.
+    /// A snapshot was received, verified and restored into a state machine.
     Received {
-        /// The last entry that it covers.
+        /// The index of the last entry that the snapshot covers.
         index: Index,
-        /// The size of its file.
+        /// The size of the snapshot file.
         bytes: u64,
-        /// How long checking and restoring it took.
+        /// The duration of the verification and the restore.
         took: Duration,
     },
-    /// One could not be received. It is tried again.
+    /// A snapshot could not be received. The transfer is retried later.
     NotReceived {
-        /// Why.
+        /// The error message.
         reason: String,
     },
-    /// One on this server's disk is damaged.
+    /// A snapshot on this server's disk is corrupt.
     Damaged {
-        /// What is wrong with it.
+        /// A description of the corruption.
         reason: String,
     },
 }

@@ -1,5 +1,13 @@
-//! A replica's snapshots: carries out what the node asks for, by jobs and by streams to and from
-//! other replicas, so that neither appends nor heartbeats nor elections ever wait for a snapshot.
+//! Writes, transfers and installs snapshots on behalf of the node. File I/O runs in jobs and
+//! transfers use separate connections, so snapshots do not block appends, heartbeats or elections.
+//!
+//! Two orderings make this crash-safe:
+//!
+//! - The server writes its own snapshot only when the log is durable up to the snapshot's index.
+//!   The node learns of the snapshot, and compacts the log, only when the file is durable.
+//! - A received snapshot is verified and durable before the node learns of it. The node then resets
+//!   the log if necessary, and the state machine is replaced last. If the server crashes in
+//!   between, it installs the snapshot at startup.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::io;
@@ -21,28 +29,28 @@ use crate::node::{
 use crate::storage::state_machine::StateMachine;
 use crate::storage::{SnapshotError, SnapshotStore};
 
-/// A snapshot that was received and waits for its install.
+/// A snapshot that was received and restored, but not yet installed.
 pub(super) struct Received<M> {
     snapshot: SnapshotId,
     machine: M,
-    /// Until the node has received it.
+    /// `None` once the snapshot has been passed to the node.
     configuration: Option<Configuration>,
 }
 
-/// What a replica knows of its snapshots, beside what the node does.
+/// The snapshot state that the replica keeps outside the node, and the queue of all its jobs.
 pub(super) struct Snapshots<M: StateMachine> {
     pub(super) store: SnapshotStore,
     sender: Sender,
     pub(super) receiver: Receiver,
     pub(super) jobs: VecDeque<JobKind<M>>,
-    /// The write of a snapshot, until the log is durable up to this index.
+    /// A snapshot write that is held back until the log is durable up to this index.
     held_write: Option<(Index, JobKind<M>)>,
-    /// Snapshots that are being read again, since a follower reported them as damaged.
+    /// The snapshots and attachments that are being verified because they may be corrupt.
     checking: BTreeSet<SnapshotId>,
     pub(super) received: Option<Received<M>>,
-    /// Received snapshots that are being removed.
+    /// The number of `Discard` jobs in flight.
     discarding: u32,
-    /// Messages of the receiver, for the next turn.
+    /// The receiver's outgoing messages, which are sent in the next turn.
     messages: Vec<SnapshotEnvelope>,
     events: Vec<SnapshotEvent>,
     pub(super) space: SpaceMonitor,
@@ -83,8 +91,9 @@ impl<M: StateMachine> Snapshots<M> {
         self.store.stop();
     }
 
-    /// Jobs may run in any order, so one that must not be overtaken is waited for: a snapshot that
-    /// is received again gets the name that it had before, which a late discard would remove.
+    /// Returns the next job. Jobs may run in any order, so `FinishReceiving` waits for the discards
+    /// in flight: a snapshot that is received again gets the same file name as before, and a late
+    /// discard would remove it.
     fn take_job(&mut self) -> Option<Job<M>> {
         if self.discarding > 0 && matches!(self.jobs.front(), Some(JobKind::FinishReceiving { .. }))
         {
@@ -95,23 +104,24 @@ impl<M: StateMachine> Snapshots<M> {
         Some(Job { store: self.store.clone(), kind })
     }
 
-    /// Has a snapshot read again. To do so takes long, and is done once however many say that it
-    /// is damaged, and however often.
+    /// Queues the verification of a snapshot. It reads the whole file, so at most one runs for each
+    /// snapshot, however many followers report corruption.
     pub(super) fn check(&mut self, snapshot: SnapshotId) {
         if self.checking.insert(snapshot) {
             self.jobs.push_back(JobKind::Check(snapshot));
         }
     }
 
-    /// The same for an attachment of that snapshot.
+    /// Queues the verification of `file`, an attachment of `snapshot`, unless one is pending.
     fn check_attachment(&mut self, snapshot: SnapshotId, file: SnapshotId) {
         if self.checking.insert(file) {
             self.jobs.push_back(JobKind::CheckAttachment { snapshot, file });
         }
     }
 
-    /// Queues what the receiver says. What could not leave yet is corrected, not followed by its
-    /// correction: a want says where to go on, and must not be overtaken by a mere allowance.
+    /// Queues a message of the receiver, and coalesces it with any unsent message for the same
+    /// file. A `WindowUpdate` extends the queued message, so it cannot overtake the `Fetch` that
+    /// sets the offset. Any other message replaces the queued one.
     fn queue_message(&mut self, envelope: SnapshotEnvelope) {
         let is_same =
             |it: &SnapshotEnvelope| it.to == envelope.to && it.snapshot == envelope.snapshot;
@@ -130,21 +140,22 @@ impl<M: StateMachine> Snapshots<M> {
         self.messages.push(envelope);
     }
 
-    /// Whether something is to be done with every tick.
+    /// Whether every tick is needed, to refill the send budget of a transfer.
     pub(super) fn is_busy(&self) -> bool {
         !self.sender.is_idle()
     }
 }
 
 impl<M: StateMachine> Drop for Snapshots<M> {
-    /// Work that outlives its replica ends soon.
+    /// Cancels the jobs that outlive the replica.
     fn drop(&mut self) {
         self.stop();
     }
 }
 
 impl<M: StateMachine> Replica<M> {
-    /// Work that takes long, to be run anywhere and brought back. Several may be out at once.
+    /// Returns the next long-running job. The caller runs it on any thread and passes the result to
+    /// [`finish_job`](Self::finish_job). Several jobs may be in flight at once.
     pub fn take_job(&mut self) -> Option<Job<M>> {
         if self.snapshots.background_in_ticks == Some(0)
             && let Some(work) = self.machine.as_ref().and_then(M::background_work)
@@ -158,7 +169,7 @@ impl<M: StateMachine> Replica<M> {
         self.failure.is_none().then(|| self.snapshots.take_job())?
     }
 
-    /// A message about a snapshot came.
+    /// Handles a snapshot transfer message.
     pub fn step_snapshot(&mut self, envelope: SnapshotEnvelope) {
         let SnapshotEnvelope { from, to, snapshot, message } = envelope;
         if to != self.node.me() {
@@ -189,15 +200,16 @@ impl<M: StateMachine> Replica<M> {
         }
     }
 
-    /// The connection over which a snapshot went to or came from another server is gone. What was
-    /// on its way is asked for again; nothing goes there before it is.
+    /// Handles the loss of the snapshot connection to or from `other`. An incoming transfer
+    /// requests the lost chunks again. An outgoing transfer stops until `other` sends another
+    /// fetch.
     pub fn on_snapshot_stream_lost(&mut self, other: Member) {
         let actions = self.snapshots.receiver.on_stream_lost(other);
         self.execute_receiver_actions(actions);
         self.snapshots.sender.forget(other);
     }
 
-    /// A part of a message about a snapshot has arrived.
+    /// Records that a part of a snapshot transfer message has arrived from `from`.
     pub fn on_receiving_snapshot(&mut self, from: Member) {
         self.node.on_receiving(from);
         self.snapshots.receiver.on_receiving(from);
@@ -219,9 +231,9 @@ impl<M: StateMachine> Replica<M> {
         self.tick_reclaim();
     }
 
-    /// Takes an image of the state, which a job writes once the log has become durable that far. A
-    /// start that finds a log shorter than the server's own snapshot must conclude that the disk
-    /// has lost acknowledged entries.
+    /// Takes an image of the state, which a job writes once the log is durable up to `point`.
+    /// Otherwise a crash could leave a log that ends before the server's own snapshot, which
+    /// startup treats as a loss of acknowledged entries.
     pub(super) fn begin_snapshot(&mut self, point: SnapshotPoint) {
         match &self.machine {
             Some(machine) => {
@@ -235,7 +247,7 @@ impl<M: StateMachine> Replica<M> {
     }
 
     pub(super) fn on_offered(&mut self, offer: SnapshotOffer) {
-        // What is here already only waits for its turn.
+        // Offers are ignored while a received snapshot is waiting to be installed.
         if self.snapshots.received.is_none() {
             let actions = self.snapshots.receiver.on_offer(offer.from, offer.snapshot);
             self.execute_receiver_actions(actions);
@@ -275,7 +287,7 @@ impl<M: StateMachine> Replica<M> {
         }
     }
 
-    /// A job was run; it took this long.
+    /// Handles the result of a job. `took` is the time that the job ran.
     pub fn finish_job(&mut self, done: JobDone<M>, took: Duration) {
         match done.result {
             JobResult::Written(result) => self.on_written(result, took),
@@ -341,7 +353,7 @@ impl<M: StateMachine> Replica<M> {
             JobResult::Pruned(held) => self.snapshots.space.on_pruned(&held),
             JobResult::Purged(result) => self.snapshots.purge.on_removed(&result),
             JobResult::Discarded => self.snapshots.discarding -= 1,
-            JobResult::Tidied => {}
+            JobResult::CleanedUp => {}
         }
     }
 
@@ -382,10 +394,10 @@ impl<M: StateMachine> Replica<M> {
         self.snapshots.jobs.push_back(JobKind::Prune { needed, reserve_bytes });
     }
 
-    /// A snapshot of the own disk cannot be read any more.
+    /// Reports a local snapshot that is corrupt or unreadable.
     fn on_damaged(&mut self, snapshot: SnapshotId, error: &SnapshotError) {
         if !self.node.needed_snapshots().contains(&snapshot) {
-            // It was removed since it was asked for.
+            // The snapshot is obsolete, and may have been pruned after the read was queued.
             return;
         }
         self.node.on_snapshot_damaged(snapshot);
@@ -438,7 +450,7 @@ impl<M: StateMachine> Replica<M> {
         }
     }
 
-    /// Tells the node of a snapshot that was received, once the log has room to begin anew.
+    /// Passes a received snapshot to the node, once the log has a fresh segment for a reset.
     pub(super) fn offer_received(&mut self) {
         let waiting = self.snapshots.received.as_mut().filter(|it| it.configuration.is_some());
         let Some(received) = waiting else { return };
@@ -457,15 +469,15 @@ impl<M: StateMachine> Replica<M> {
         }
     }
 
-    /// Removes a received snapshot, unless it is one that this server stands on.
+    /// Removes a received snapshot, unless the node needs an identical one.
     fn discard(&mut self, snapshot: SnapshotId) {
         if !self.node.needed_snapshots().contains(&snapshot) {
             self.snapshots.jobs.push_back(JobKind::Discard(snapshot));
         }
     }
 
-    /// The log goes on behind the received snapshot, durably: its state machine takes the place of
-    /// the present one.
+    /// Replaces the state machine with that of the received snapshot. The node requests this only
+    /// when the log durably continues from the snapshot's position.
     pub(super) fn install(&mut self, snapshot: SnapshotId) {
         let received = self.snapshots.received.take_if(|it| it.snapshot == snapshot);
         assert!(received.is_some(), "what is installed was received, and is kept until then");
@@ -475,23 +487,24 @@ impl<M: StateMachine> Replica<M> {
         }
         self.node.on_snapshot_installed();
         self.snapshots.purge.on_installed();
-        // Whether they are part of the snapshot cannot be told from outside, nor what they
-        // answered.
+        // The snapshot does not show whether the proposals up to its index were applied, or what
+        // their replies were.
         let index = snapshot.position.index;
         let Self { proposed, completions, .. } = self;
         proposed.retain(|(_, at, token)| {
-            let is_passed = *at <= index;
-            completions.extend(is_passed.then_some(Completion::Unknown(*token)));
-            !is_passed
+            let is_covered = *at <= index;
+            completions.extend(is_covered.then_some(Completion::Unknown(*token)));
+            !is_covered
         });
         self.prune();
     }
 
-    /// Lets messages about snapshots leave, as far as the pace and the network allow.
+    /// Sends transfer messages as far as the rate limit and the transport allow, and queues the
+    /// reads of the next chunks.
     pub(super) fn send_snapshots(&mut self, transport: &mut dyn Transport) {
         let (node, snapshots) = (&self.node, &mut self.snapshots);
         snapshots.messages.retain(|envelope| transport.send_snapshot(envelope) == Carried::NotNow);
-        // What could not leave for long is said again anyway.
+        // The oldest messages can be dropped, because the receiver retries a stalled transfer.
         let excess = snapshots.messages.len().saturating_sub(MESSAGES_MAX);
         snapshots.messages.drain(..excess);
         if snapshots.sender.is_idle() {
@@ -513,24 +526,24 @@ impl<M: StateMachine> Replica<M> {
         }
     }
 
-    /// The state as it is now, to be written down elsewhere, and what it stands for; `None` while
-    /// there is none.
+    /// Returns an image of the current state and its position, for example for a backup. Returns
+    /// `None` while there is no state.
     pub fn image(&self) -> Option<(SnapshotPoint, M::Image)> {
         let machine = self.machine.as_ref()?;
         Some((self.node.point_at(machine.applied())?, machine.image()))
     }
 
-    /// Takes what has happened to snapshots, for people.
+    /// Takes the snapshot events since the last call, for logging.
     pub fn take_snapshot_events(&mut self) -> Vec<SnapshotEvent> {
         std::mem::take(&mut self.snapshots.events)
     }
 
-    /// What is being sent, and how far that has come.
+    /// Returns the progress of the outgoing snapshot transfers.
     pub fn sending(&self) -> Vec<SendingStatus> {
         self.snapshots.sender.status()
     }
 
-    /// What is being received, from whom, and how much of it is here.
+    /// Returns the sender, the snapshot and the received bytes of the incoming transfer.
     pub fn receiving(&self) -> Option<(Member, SnapshotId, u64)> {
         self.snapshots.receiver.progress()
     }
@@ -544,7 +557,7 @@ fn offer_with(node: &Node, member: Member, file: SnapshotId) -> Option<SnapshotI
 /// The pause after background work has failed.
 const RETRY_TICKS: u32 = 1000;
 
-/// Messages that wait for the way to be free.
+/// The maximum number of messages that stay queued while the transport accepts none.
 const MESSAGES_MAX: usize = 16;
 
 #[cfg(test)]

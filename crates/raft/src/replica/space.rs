@@ -1,11 +1,12 @@
-//! Watches the disk's space, so that a full disk is noticed while something can still be done. Only
-//! a snapshot allows old segments of the log to be removed. So the space for the next one is
-//! allocated before it is needed, and where the log finds no space for its next segment a snapshot
-//! is written at once.
+//! Monitors disk space, so that a filling disk is detected while the server can still free space.
+//! Old log segments can be removed only after a snapshot. The space for the next snapshot is
+//! therefore reserved in advance, and a snapshot is written early when the next segment does not
+//! fit.
 //!
-//! A state machine with attachments writes what a command contains a second time, and the log can
-//! be compacted only afterwards. An entry is therefore accepted only if that copy fits too, and the
-//! log gets no further segment from the space that is promised in this way.
+//! A state machine with attachments writes a second copy of each command's data, and the log can be
+//! compacted only afterwards. An entry is therefore accepted only if that copy also fits. The space
+//! for these copies and for the next snapshot is called *promised*, and the log does not allocate
+//! segments from it.
 
 use std::collections::VecDeque;
 use std::io;
@@ -15,32 +16,33 @@ use super::job::JobKind;
 use crate::node::{Append, DeleteReserve, Entry, EntryKind, Index, Message};
 use crate::storage::state_machine::StateMachine;
 
-/// What a disk has no space for.
+/// The allocation that does not fit on the disk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SpaceShortage {
     /// The next segment of the log.
     Segment {
-        /// What it takes.
+        /// The size of a segment.
         bytes: u64,
     },
     /// The next snapshot, or the one after it.
     Snapshot {
-        /// What they may take.
+        /// An upper bound of the space that these snapshots need.
         bytes: u64,
     },
 }
 
-/// The space on a replica's disk, when it was looked at last.
+/// The space on a replica's disk at the latest check.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct DiskSpace {
-    /// Bytes that are free.
+    /// The number of free bytes.
     pub free: u64,
-    /// What does not fit there; `None` if everything does.
+    /// The allocation that does not fit, if any.
     pub shortage: Option<SpaceShortage>,
 }
 
-/// Whether a message is an append in which each command makes the state smaller. If `room` is too
-/// little for all of it, what follows such commands is left out: the leader sends that again.
+/// Returns whether `message` is an append in which every command shrinks the state. If the append
+/// exceeds `room` but starts with such commands, it is first truncated to that prefix. The leader
+/// sends the remaining entries again.
 pub(super) fn gives_space_back<M: StateMachine>(message: &mut Message, room: u64) -> bool {
     let Message::Append { entries, .. } = message else { return false };
     let is_smaller =
@@ -52,23 +54,24 @@ pub(super) fn gives_space_back<M: StateMachine>(message: &mut Message, room: u64
     count == entries.iter().count()
 }
 
-/// What is remembered between two looks at the disk.
+/// The state that is kept between disk space checks.
 #[derive(Debug, Default)]
 pub(super) struct SpaceMonitor {
-    look_in_ticks: u32,
+    check_in_ticks: u32,
     seen: Option<DiskSpace>,
-    /// A snapshot is being written, or those before it are still to be removed: what is free then
-    /// says nothing.
+    /// A snapshot is being written, or its predecessors have not been removed yet, so the free
+    /// space is temporarily low.
     pub(super) is_unsettled: bool,
-    /// Space is being held by a job.
+    /// A `ReserveSpace` job is in flight.
     is_reserving: bool,
-    /// Looks at the disk until the next attempt, after a job has failed to hold space.
-    reserve_in_looks: u32,
-    /// A job of this process has allocated what is held. The file alone does not prove that: in a
-    /// copy of the directory it may take no space.
+    /// The number of checks until a failed reservation is retried.
+    reserve_in_checks: u32,
+    /// A job of this process has allocated the reserved space. The size of the file does not prove
+    /// that, because the file may be sparse in a copy of the directory.
     was_reserved: bool,
     early: EarlySnapshots,
-    /// The disk cannot fill before the next look. Otherwise each turn looks at it.
+    /// The disk cannot fill up before the next check. If this is false, every turn reads the free
+    /// space.
     is_plentiful: bool,
     /// The size of the snapshot that the newest one has replaced, until it is removed.
     replaced_bytes: u64,
@@ -79,25 +82,25 @@ pub(super) struct SpaceMonitor {
     missing_bytes: u64,
 }
 
-/// When to write a snapshot although the log has not grown by enough for one: it allows segments to
-/// be removed from a nearly full disk.
+/// Schedules snapshots before the log has grown enough for a regular one, so that segments can be
+/// removed from a nearly full disk.
 #[derive(Debug, Default)]
 struct EarlySnapshots {
-    /// What was applied at the last attempt.
+    /// The applied index at the last attempt.
     tried_at: Option<Index>,
-    wait_looks: u32,
-    pause_looks: u32,
+    wait_checks: u32,
+    backoff_checks: u32,
 }
 
-/// Between two looks at the disk.
-const LOOK_EVERY_TICKS: u32 = 10;
+/// The interval between disk space checks.
+const CHECK_INTERVAL_TICKS: u32 = 10;
 
-/// The log cannot fill this many segments between two looks at the disk.
+/// The log cannot fill this many segments between two checks.
 const SCARCE_SEGMENTS: u64 = 16;
 
-/// Looks between two attempts: at first, and at most. With ordinary heartbeats, a second and a
-/// minute.
-const PAUSE_LOOKS: std::ops::RangeInclusive<u32> = 10..=640;
+/// The initial and the maximum backoff between attempts, in checks. With the default heartbeat
+/// interval, these are about a second and a minute.
+const BACKOFF_CHECKS: std::ops::RangeInclusive<u32> = 10..=640;
 
 impl SpaceMonitor {
     /// Whether the next snapshot may not fit.
@@ -144,13 +147,13 @@ impl SpaceMonitor {
         self.early.tried_at.take_if(|requested| *requested > index);
     }
 
-    /// The snapshots before the newest one are gone.
+    /// Records that the obsolete snapshots have been removed.
     pub(super) fn on_pruned(&mut self, reserved: &io::Result<()>) {
         (self.is_unsettled, self.replaced_bytes) = (false, 0);
         self.was_reserved |= reserved.is_ok();
     }
 
-    /// The snapshot could not be written, so the log is as long as before: it is tried again.
+    /// Allows another attempt at the same index, because a failed snapshot has freed no segments.
     pub(super) fn on_not_written(&mut self) {
         self.is_unsettled = false;
         self.early.tried_at = None;
@@ -159,30 +162,31 @@ impl SpaceMonitor {
     pub(super) fn on_reserved(&mut self, result: &io::Result<()>) {
         self.is_reserving = false;
         self.was_reserved = result.is_ok();
-        self.reserve_in_looks = match result {
+        self.reserve_in_checks = match result {
             Ok(()) => 0,
-            Err(_) => *PAUSE_LOOKS.end(),
+            Err(_) => *BACKOFF_CHECKS.end(),
         };
     }
 }
 
 impl EarlySnapshots {
-    /// Whether to write one now. The next attempt comes only after something was applied, and after
-    /// a longer pause each time: a large state must not be written all the time.
+    /// Whether to write a snapshot now. Another attempt requires a newly applied entry, and backs
+    /// off exponentially so that a large state is not rewritten continuously.
     fn is_due(&mut self, applied: Index) -> bool {
-        self.wait_looks = self.wait_looks.saturating_sub(1);
-        if self.wait_looks > 0 || self.tried_at == Some(applied) {
+        self.wait_checks = self.wait_checks.saturating_sub(1);
+        if self.wait_checks > 0 || self.tried_at == Some(applied) {
             return false;
         }
         self.tried_at = Some(applied);
-        self.pause_looks = (self.pause_looks * 2).clamp(*PAUSE_LOOKS.start(), *PAUSE_LOOKS.end());
-        self.wait_looks = self.pause_looks;
+        self.backoff_checks =
+            (self.backoff_checks * 2).clamp(*BACKOFF_CHECKS.start(), *BACKOFF_CHECKS.end());
+        self.wait_checks = self.backoff_checks;
         true
     }
 }
 
 impl<M: StateMachine> Replica<M> {
-    /// The space on the disk, when it was looked at last; `None` before that.
+    /// The disk space at the latest check, or `None` before the first check.
     #[must_use]
     pub fn disk_space(&self) -> Option<DiskSpace> {
         self.snapshots.space.seen
@@ -204,8 +208,9 @@ impl<M: StateMachine> Replica<M> {
         worth.max(space.missing_bytes / 2)
     }
 
-    /// What the next snapshot may take, in bytes. A state can grow by more than its commands take
-    /// in the log, so the log is asked only if the state machine does not know.
+    /// An upper bound of the next snapshot's size, in bytes. A state can grow by more than the size
+    /// of its commands, so the estimate from the log is used only if the state machine provides no
+    /// bound.
     pub(super) fn next_snapshot_bytes(&self) -> u64 {
         let logged = self.node.next_snapshot_bytes();
         let state = self.machine.as_ref().and_then(StateMachine::state_bytes_max);
@@ -224,8 +229,8 @@ impl<M: StateMachine> Replica<M> {
         self.next_snapshot_bytes().saturating_add(attached)
     }
 
-    /// The space beyond that, if it is scarce and the state machine has attachments. It is negative
-    /// if more is promised than the disk has.
+    /// The available space minus the promised space, which may be negative. Returns `None` if space
+    /// is plentiful or the state machine has no attachments.
     fn unpromised_bytes(&mut self) -> Option<i128> {
         if self.snapshots.space.is_plentiful || self.working_bytes() == 0 {
             return None;
@@ -243,16 +248,16 @@ impl<M: StateMachine> Replica<M> {
         self.limit_log();
     }
 
-    /// Returns the unpromised space.
+    /// Lets the log grow only if a segment fits in the unpromised space, and returns that space.
     fn limit_log(&mut self) -> Option<i128> {
         let unpromised = self.unpromised_bytes();
         self.log.may_grow = unpromised.is_none_or(|bytes| bytes >= self.log.segment_bytes().into());
         unpromised
     }
 
-    /// Tells the node what the disk can take. Where the next snapshot may not fit, a leader accepts
-    /// only commands that make the state smaller: without a snapshot the log could never be
-    /// shortened.
+    /// Tells the node how many bytes the log can accept. If the next snapshot may not fit, a leader
+    /// accepts only commands that shrink the state, because the log cannot be compacted without a
+    /// snapshot.
     pub(super) fn update_free_bytes(&mut self) {
         if self.log.is_removed() {
             return;
@@ -289,14 +294,15 @@ impl<M: StateMachine> Replica<M> {
         }
     }
 
-    /// Looks at the disk now and then.
+    /// Checks the disk space periodically, requests an early snapshot if one would help, and
+    /// adjusts the reservation.
     pub(super) fn monitor_space(&mut self) {
         let space = &mut self.snapshots.space;
-        space.look_in_ticks = space.look_in_ticks.saturating_sub(1);
-        if space.look_in_ticks > 0 {
+        space.check_in_ticks = space.check_in_ticks.saturating_sub(1);
+        if space.check_in_ticks > 0 {
             return;
         }
-        space.look_in_ticks = LOOK_EVERY_TICKS;
+        space.check_in_ticks = CHECK_INTERVAL_TICKS;
         let needed = self.next_snapshot_bytes();
         let (free, reserved) =
             (self.snapshots.store.free_bytes(), self.snapshots.store.reserved_bytes());
@@ -307,15 +313,15 @@ impl<M: StateMachine> Replica<M> {
         let space = &mut self.snapshots.space;
         space.is_plentiful =
             all.saturating_sub(promised) / SCARCE_SEGMENTS >= self.log.segment_bytes();
-        // Until old snapshots are removed, a lack of space may be over in a moment.
+        // A new shortage may be transient until the old snapshots are removed.
         let was_enough = space.seen.is_none_or(|seen| seen.shortage.is_none());
-        let is_passing = space.is_unsettled && was_enough && seen.shortage.is_some();
-        if !is_passing {
+        let is_transient = space.is_unsettled && was_enough && seen.shortage.is_some();
+        if !is_transient {
             space.seen = Some(seen);
         }
         let is_short = space.is_short();
-        // A snapshot helps where the log needs space, or where only a new one shows how large the
-        // state is.
+        // A snapshot helps if the log needs space, or if the size of the state is unknown and only
+        // a new snapshot can measure it.
         let knows = self.knows_state_bytes();
         if !self.node.is_nearly_full() && (knows || !is_short) {
             self.snapshots.space.early = EarlySnapshots::default();
@@ -328,8 +334,9 @@ impl<M: StateMachine> Replica<M> {
         }
     }
 
-    /// What the disk lacks space for. The next snapshot must fit beside the newest one, and the one
-    /// after it beside that: where only the next one does, not even deletes help any more.
+    /// Determines which allocation does not fit. There must be space for the next snapshot while
+    /// the newest one exists, and then for the one after it while the next one exists. Otherwise
+    /// even deletes could not free space, because they take effect only through another snapshot.
     fn find_shortage(&self, needed: u64, free: u64, reserved: u64) -> DiskSpace {
         let newest = self.node.status().snapshot_bytes;
         let once = self.working_bytes() + self.machine.as_ref().map_or(0, M::unattached_bytes);
@@ -351,12 +358,13 @@ impl<M: StateMachine> Replica<M> {
         self.machine.as_ref().is_some_and(|machine| machine.state_bytes_max().is_some())
     }
 
-    /// Has a job hold space for the next snapshot: somewhat more than it needs, so that this is
-    /// rarely done. On a nearly full disk hardly more than it needs, so that the rest is left for
-    /// the log. Nothing is held while a snapshot is received, which needs the space itself.
+    /// Queues a job that reserves space for the next snapshot. The reservation includes headroom so
+    /// that it is rarely resized, but only a little on a nearly full disk, where the log needs the
+    /// rest. Nothing is reserved while a snapshot is being received, because that snapshot needs
+    /// the space.
     fn reserve_space(&mut self, needed: u64, free: u64, reserved: u64) {
         let segment = self.log.segment_bytes();
-        // More than the next snapshot grows by before the next look.
+        // This exceeds the growth of the next snapshot between two checks.
         let ahead = segment / 16;
         let ample = needed.saturating_add((needed / 4).min(2 * segment)).max(ahead);
         let all = free.saturating_add(reserved);
@@ -364,13 +372,13 @@ impl<M: StateMachine> Replica<M> {
         let wanted = if is_scarce { ample.min(needed.saturating_add(ahead)) } else { ample };
         let wanted = wanted.min(all.max(needed));
         let space = &mut self.snapshots.space;
-        space.reserve_in_looks = space.reserve_in_looks.saturating_sub(1);
+        space.reserve_in_checks = space.reserve_in_checks.saturating_sub(1);
         let most = if is_scarce { ample } else { ample.saturating_mul(2) };
-        let is_right = space.was_reserved && (needed..=most).contains(&reserved);
+        let is_adequate = space.was_reserved && (needed..=most).contains(&reserved);
         let is_busy = space.is_reserving
             || self.snapshots.receiver.progress().is_some()
             || self.snapshots.received.is_some();
-        if is_right || is_busy || all < wanted || space.reserve_in_looks > 0 {
+        if is_adequate || is_busy || all < wanted || space.reserve_in_checks > 0 {
             return;
         }
         space.is_reserving = true;

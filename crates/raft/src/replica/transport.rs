@@ -3,7 +3,7 @@
 use super::SnapshotEnvelope;
 use crate::node::Envelope;
 
-/// Takes messages to other servers. May lose them, and may not wait.
+/// Delivers messages to other servers. It may lose messages, but must not block.
 ///
 /// [`Packet`](crate::wire::Packet) encodes the messages for a network.
 ///
@@ -43,20 +43,20 @@ pub trait Transport {
     /// Queues a message for its receiver.
     fn send(&mut self, envelope: Envelope);
 
-    /// Queues a message about a snapshot for its receiver, beside the others: no heartbeat may
-    /// wait behind it. One that is not taken comes again later.
+    /// Queues a snapshot transfer message separately from the Raft messages, so that it does not
+    /// delay heartbeats. If this returns [`Carried::NotNow`], the replica retries later.
     fn send_snapshot(&mut self, envelope: &SnapshotEnvelope) -> Carried;
 
-    /// Nothing more comes for now: what is queued should leave before the disk is waited for. There
-    /// is nothing to do where [`send`](Self::send) does not gather.
+    /// Sends the queued messages. The replica calls this before it blocks on the disk. A transport
+    /// whose [`send`](Self::send) does not buffer needs no implementation.
     fn flush(&mut self) {}
 }
 
-/// Whether a message about a snapshot is on its way.
+/// Whether the transport has accepted a snapshot transfer message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Carried {
-    /// It is, or is lost.
+    /// The message was accepted. It may still be lost.
     Taken,
-    /// The way is congested, or there is none at the moment.
+    /// The message was not accepted, because the connection is congested or down.
     NotNow,
 }

@@ -1,7 +1,20 @@
-//! How a snapshot goes from one server to another. The messages are here, the two ends in `sender`
-//! and `receiver`. The receiver pulls: it says what it has and how much more it can take, so a lost
-//! connection or a restart of either side costs what was on its way and no more. Nothing in here
-//! has to do with terms: what arrives counts by its hash.
+//! The protocol that transfers a snapshot between two servers. This module defines the messages;
+//! `sender` and `receiver` implement the two sides, and `pace` limits the rate.
+//!
+//! 1. The leader offers a snapshot with each heartbeat.
+//! 2. The receiver checks how much of the file it already has, and sends a `Fetch` for the rest.
+//! 3. The sender sends chunks up to the end of the receiver's flow control window.
+//! 4. The receiver writes and syncs the chunks, and advances the window with a `WindowUpdate`.
+//! 5. The receiver fetches the attachments that it lacks in the same way, verifies the files, and
+//!    restores a state machine from them.
+//!
+//! The receiver drives the transfer, so the sender needs no durable state. After a lost connection
+//! or a restart of either side, the transfer resumes from the data that the receiver has kept. An
+//! incomplete attachment is fetched from its start if the receiver has restarted.
+//!
+//! The messages carry no Raft term. A snapshot contains only committed state and is verified
+//! against the hash in its ID, so a chunk from a former leader is as valid as one from the current
+//! leader.
 
 mod pace;
 mod receiver;
@@ -14,49 +27,50 @@ pub(super) use receiver::{Receiver, ReceiverAction};
 pub use sender::SendingStatus;
 pub(super) use sender::{ChunkToRead, Sender};
 
-/// A message about a snapshot, with its sender and its receiver. Meant for a connection of its own,
-/// so that no heartbeat waits behind it.
+/// A snapshot transfer message with its sender and recipient. It should be sent on a separate
+/// connection, so that it does not delay heartbeats.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SnapshotEnvelope {
-    /// Who says it.
+    /// The sender.
     pub from: Member,
-    /// Whom it is for.
+    /// The recipient.
     pub to: Member,
-    /// The snapshot that it is about. Two servers' snapshots of the same name are the same.
+    /// The snapshot or attachment that the message refers to. Equal IDs identify the same content
+    /// on every server.
     pub snapshot: SnapshotId,
-    /// What is said.
+    /// The message.
     pub message: SnapshotMessage,
 }
 
-/// What is said about a snapshot.
+/// A message of the snapshot transfer protocol.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum SnapshotMessage {
-    /// "I have the first `offset` bytes. Send what follows, up to `until`."
+    /// Requests the bytes from `offset` up to `until`. The receiver already has the earlier bytes.
     Fetch {
-        /// Where to go on, or to begin.
+        /// The offset at which the transfer starts or resumes.
         offset: u64,
-        /// How far the receiver can take more.
+        /// The end of the receiver's window, as an exclusive file offset.
         until: u64,
     },
-    /// "I have taken enough that you may go on up to `until`." For an attachment that was not
-    /// fetched yet, the sender may start with it as soon as it has sent the earlier files.
+    /// Advances the receiver's window to `until`. For an attachment that was not fetched yet, the
+    /// sender may start with it as soon as it has sent the earlier files.
     WindowUpdate {
-        /// How far the receiver can take more.
+        /// The end of the receiver's window, as an exclusive file offset.
         until: u64,
     },
     /// A part of the file.
     Chunk {
-        /// Where it stands.
+        /// The offset of the chunk in the file.
         offset: u64,
-        /// Its bytes and their checksum.
+        /// The bytes of the chunk and their checksum.
         content: Payload,
     },
-    /// "All of it is here, and it is not what you offered."
+    /// Reports that the file was received completely but failed verification.
     Corrupt,
 }
 
 impl SnapshotMessage {
-    /// The message's name, for stories and diagrams.
+    /// The name of the message, for test scripts and diagrams.
     #[must_use]
     pub fn name(&self) -> &'static str {
         match self {

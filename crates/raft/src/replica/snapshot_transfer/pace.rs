@@ -1,8 +1,8 @@
-//! How fast snapshots are sent: as fast as the commit latency allows. A transfer shares the disk,
-//! the CPU and the link with the log, and the latency shows when any of them is saturated.
+//! Rate control for snapshot transfers, driven by the commit latency. A transfer shares the disk,
+//! the CPU and the network with the log, so the latency rises when any of them is saturated.
 //!
-//! The rate grows while it limits the transfer, and halves whenever a commit is slow. It does not
-//! fall below the rate of the log, or the receiver might never catch up.
+//! The rate grows while it limits the transfer, and halves after a slow commit. It is not reduced
+//! below the write rate of the log, because the receiver might then never catch up.
 
 use crate::node::Index;
 
@@ -10,35 +10,36 @@ use crate::node::Index;
 const INITIAL_BYTES: u64 = 256 << 10;
 const FLOOR_BYTES: u64 = 64 << 10;
 
-/// The rate grows by this part in the time that it takes to notice a slow commit: quickly until the
-/// first one, and then slowly.
+/// The rate grows by `1 / divisor` in the time that it takes to detect a slow commit: quickly until
+/// the first slow commit, and slowly afterwards.
 const INITIAL_GROWTH_DIVISOR: u64 = 3;
 const GROWTH_DIVISOR: u64 = 10;
 
-/// A commit is slow if it takes half as long again as usual, and this many ticks more.
+/// A commit is slow if its latency exceeds 1.5 times the baseline by more than this many ticks.
 const SLACK_TICKS: u64 = 2;
 
-/// If nothing is committed for so many heartbeats, the quorum may need the receiver.
+/// If nothing is committed for this many heartbeats, the quorum may depend on the receiver, so the
+/// rate grows despite the latency.
 const BLOCKED_HEARTBEATS: u64 = 20;
 
-/// The usual latency is the moving average of this many samples.
+/// The baseline latency is an exponential moving average over about this many samples.
 const AVERAGED_SAMPLES: u64 = 8;
 
 /// The limits on sending snapshots.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct SendRate {
     pub(crate) chunk_bytes_max: u64,
-    /// For all receivers together.
+    /// The maximum rate, shared by all receivers.
     pub(crate) bytes_per_heartbeat: u64,
     pub(crate) ticks_per_heartbeat: u32,
 }
 
-/// The log at one tick.
+/// The state of the log at one tick.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct LogState {
     pub(crate) last: Index,
     pub(crate) commit: Index,
-    /// All bytes that were ever written to it.
+    /// The cumulative number of bytes written to the log.
     pub(crate) bytes: u64,
 }
 
@@ -54,11 +55,12 @@ pub(super) struct Pace {
     limits: SendRate,
     bytes_per_heartbeat: u64,
     growth_divisor: u64,
-    /// What may leave now. It may fall below zero by a chunk.
+    /// The bytes that may be sent now (a token bucket). It can be negative by up to one chunk.
     budget_bytes: i64,
     sample: Option<Sample>,
-    /// The commit latency that no transfer has caused, in ticks, times [`AVERAGED_SAMPLES`].
-    usual_sum: u64,
+    /// The baseline commit latency in ticks, multiplied by [`AVERAGED_SAMPLES`]. It excludes the
+    /// latency that a transfer causes.
+    baseline_sum: u64,
     /// The latency of the previous commit of a transfer, if it was slow and writes continue.
     slow_ticks: Option<u64>,
 }
@@ -66,14 +68,14 @@ pub(super) struct Pace {
 impl Pace {
     pub(super) fn new(limits: SendRate) -> Pace {
         let (bytes_per_heartbeat, growth_divisor) = (INITIAL_BYTES, INITIAL_GROWTH_DIVISOR);
-        let (budget_bytes, sample, usual_sum, slow_ticks) = Default::default();
+        let (budget_bytes, sample, baseline_sum, slow_ticks) = Default::default();
         Pace {
             limits,
             bytes_per_heartbeat,
             growth_divisor,
             budget_bytes,
             sample,
-            usual_sum,
+            baseline_sum,
             slow_ticks,
         }
     }
@@ -86,18 +88,18 @@ impl Pace {
         self.budget_bytes -= signed(bytes);
     }
 
-    /// A tick without a transfer.
+    /// Updates the baseline latency and resets the rate, at a tick without a transfer.
     pub(super) fn tick_idle(&mut self, log: LogState) {
         if let Some(sample) = self.take_sample(log) {
             let ticks = sample.ticks.min(BLOCKED_HEARTBEATS * self.heartbeat_ticks());
-            self.usual_sum = self.usual_sum - self.usual_sum / AVERAGED_SAMPLES + ticks;
+            self.baseline_sum = self.baseline_sum - self.baseline_sum / AVERAGED_SAMPLES + ticks;
         }
         (self.bytes_per_heartbeat, self.slow_ticks) = (INITIAL_BYTES, None);
         self.growth_divisor = INITIAL_GROWTH_DIVISOR;
         self.refill();
     }
 
-    /// A tick during a transfer.
+    /// Adjusts the rate, at a tick during a transfer.
     pub(super) fn tick(&mut self, log: LogState) {
         if let Some(sample) = self.take_sample(log) {
             self.adjust(sample, log);
@@ -118,7 +120,7 @@ impl Pace {
 
     /// The highest commit latency that is not slow.
     fn ticks_max(&self) -> u64 {
-        self.usual_sum * 3 / 2 / AVERAGED_SAMPLES + SLACK_TICKS
+        self.baseline_sum * 3 / 2 / AVERAGED_SAMPLES + SLACK_TICKS
     }
 
     fn heartbeat_ticks(&self) -> u64 {
@@ -149,13 +151,13 @@ impl Pace {
         let floor = FLOOR_BYTES.max(written * self.heartbeat_ticks() / ticks);
         if self.bytes_per_heartbeat <= floor + floor / 4 {
             // The rate cannot fall much further, so the latency has another cause.
-            self.usual_sum = ticks * AVERAGED_SAMPLES;
+            self.baseline_sum = ticks * AVERAGED_SAMPLES;
             self.growth_divisor = INITIAL_GROWTH_DIVISOR;
         }
         self.bytes_per_heartbeat = floor.max(self.bytes_per_heartbeat / 2);
     }
 
-    /// What is not used of a heartbeat's share is lost.
+    /// Adds one tick's share to the budget, which is capped at one heartbeat's share.
     fn refill(&mut self) {
         self.bytes_per_heartbeat = self.bytes_per_heartbeat.min(self.limits.bytes_per_heartbeat);
         let share = self.bytes_per_heartbeat.div_ceil(self.heartbeat_ticks());

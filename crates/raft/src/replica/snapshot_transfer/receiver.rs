@@ -1,9 +1,10 @@
-//! The receiving half of a snapshot's way: says what is wanted, gathers what comes into pieces, and
-//! has each piece on the disk before it makes room for more. What is on the disk need not be sent
-//! again, whatever happens to either side.
+//! The receiving side of a snapshot transfer. It requests ranges of the file, batches the chunks
+//! into pieces, and advances the window only after a piece is durable. The window therefore bounds
+//! the memory use, and a transfer can resume from the synced prefix after either side crashes.
 //!
-//! The attachments of a snapshot follow its own file, and are written one at a time in the same
-//! way. The next ones are prefetched into memory, or the link would be idle between any two.
+//! The attachments of a snapshot follow the snapshot file, and are written one at a time in the
+//! same way. The next attachments are prefetched into memory, so that the link is not idle between
+//! files.
 
 use bytes::Bytes;
 
@@ -11,43 +12,44 @@ use super::SnapshotMessage;
 use crate::node::{Member, Payload, SnapshotId};
 use crate::storage::Lacking;
 
-/// After so many offers without a byte of a chunk, the chunks in flight count as lost.
+/// After this many offers without any chunk data, the chunks in flight are considered lost.
 const OFFERS_MAX: u32 = 20;
 
-/// After a failure offers are not taken up for so many ticks.
+/// Offers are ignored for this many ticks after a failure.
 const PAUSE_TICKS: u32 = 200;
 
-/// A transfer without a message for so long releases its memory.
+/// A transfer is dropped after this many ticks without a message, to release its memory.
 const IDLE_TICKS_MAX: u32 = 6000;
 
-/// So many attachments are requested ahead at most, however small they are.
+/// The maximum number of prefetched attachments, regardless of their size.
 pub(super) const PREFETCHED_FILES_MAX: usize = 8;
 
-/// What the receiver wants done.
+/// An action that the replica must perform for the receiver.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum ReceiverAction {
-    /// Find out how much is here, and answer with [`Receiver::on_begun`].
+    /// Determine how much of the file is already on disk, then call [`Receiver::on_begun`].
     CheckPartial(SnapshotId),
-    /// Say this.
+    /// Send a message to this member.
     Send(Member, SnapshotId, SnapshotMessage),
-    /// Tell that it goes on (or begins) here.
+    /// Report that the transfer starts or resumes at `offset`.
     ReportStart { from: Member, snapshot: SnapshotId, offset: u64 },
-    /// Write this, and answer with [`Receiver::on_piece_written`].
+    /// Write and sync these bytes, then call [`Receiver::on_piece_written`].
     Write { snapshot: SnapshotId, offset: u64, pieces: Vec<Bytes> },
-    /// All is here: check it and make a state machine of it. Ends with [`Receiver::end`], or
-    /// continues with [`Receiver::on_lacking`].
+    /// Verify the complete file and restore a state machine from it. Then call [`Receiver::end`],
+    /// or [`Receiver::on_lacking`] if attachments are missing.
     Restore(SnapshotId),
-    /// An attachment is complete: verify it, and answer with [`Receiver::on_attachment_finished`].
+    /// Verify a complete attachment, then call [`Receiver::on_attachment_finished`].
     FinishAttachment(SnapshotId),
 }
 
-/// At most one snapshot is received at a time.
+/// The state of the incoming transfer. At most one snapshot is received at a time.
 #[derive(Debug)]
 pub(crate) struct Receiver {
-    /// What is worth a write and a sync. While one is under way more may gather.
+    /// The number of buffered bytes that triggers a write and a sync. More may accumulate while a
+    /// write is in flight.
     piece_bytes: u64,
-    /// Memory that chunks may take. What it is short of bounds how fast a snapshot comes: by the
-    /// window for each round trip and sync.
+    /// The maximum number of bytes of the current file that are requested but not yet durable. It
+    /// limits the throughput to one window per round trip and sync.
     window_bytes: u64,
     transfer: Option<Transfer>,
     pause_ticks: u32,
@@ -59,17 +61,18 @@ struct Transfer {
     offered: SnapshotId,
     /// The file that is being received: `offered`, or one of its attachments.
     snapshot: SnapshotId,
-    /// The size of the files that have arrived before it, and of all that are known to be needed.
+    /// The size of the files received before the current one. `total_bytes` is the size of all
+    /// files that are known to be needed.
     earlier_bytes: u64,
     total_bytes: u64,
     phase: Phase,
     prefetched: Vec<Prefetched>,
-    /// Offers since something came.
+    /// The number of offers since the last fetch or the last chunk data.
     offers: u32,
     idle_ticks: u32,
 }
 
-/// What has arrived of an attachment before its turn.
+/// The buffered chunks of an attachment that is not yet the current file.
 #[derive(Debug)]
 struct Prefetched {
     file: SnapshotId,
@@ -77,11 +80,11 @@ struct Prefetched {
     gathered: Vec<Bytes>,
 }
 
-/// Invariant of fetching: `written <= received <= allowed`, and what lies between the first two is
-/// being written or in `gathered`.
+/// Invariant of `Fetching`: `written <= received <= allowed`. The bytes between `written` and
+/// `received` are either being written or buffered in `gathered`.
 #[derive(Debug)]
 enum Phase {
-    /// What is here already is being looked at.
+    /// A job is checking for a partial file from an earlier attempt.
     Beginning,
     Fetching {
         written: u64,
@@ -91,7 +94,7 @@ enum Phase {
         /// The end of the piece that is being written.
         writing: Option<u64>,
     },
-    /// All is on the disk.
+    /// The whole file is on disk, and a job is verifying or restoring it.
     Finishing,
 }
 
@@ -102,8 +105,9 @@ impl Receiver {
         Self { piece_bytes, window_bytes, transfer: None, pause_ticks: 0 }
     }
 
-    /// How far it has come, in bytes on the disk or on the way there. The size of the snapshot
-    /// includes the attachments that must be fetched, once those are known.
+    /// Returns the sender, the snapshot and the number of bytes received, whether durable or not.
+    /// The size of the snapshot includes the attachments that must be fetched, once those are
+    /// known.
     pub(crate) fn progress(&self) -> Option<(Member, SnapshotId, u64)> {
         let transfer = self.transfer.as_ref()?;
         let received = match transfer.phase {
@@ -120,13 +124,14 @@ impl Receiver {
         if let Some(transfer) = &mut self.transfer {
             transfer.idle_ticks += 1;
         }
-        let is_over = |transfer: &mut Transfer| {
+        let is_expired = |transfer: &mut Transfer| {
             transfer.idle_ticks > IDLE_TICKS_MAX && !matches!(transfer.phase, Phase::Finishing)
         };
-        self.transfer.take_if(is_over);
+        self.transfer.take_if(is_expired);
     }
 
-    /// A leader offers a snapshot that is needed. It says so with every heartbeat.
+    /// Handles the offer of a snapshot that this server needs. The leader repeats the offer with
+    /// every heartbeat, so offers also serve as the retry timer.
     pub(crate) fn on_offer(&mut self, from: Member, snapshot: SnapshotId) -> Vec<ReceiverAction> {
         if self.pause_ticks > 0 {
             return Vec::new();
@@ -141,7 +146,7 @@ impl Receiver {
                     false => self.fetch(),
                 }
             }
-            // What is being finished ends first; it may make this one needless.
+            // The current snapshot is finished first, and may make this one unnecessary.
             Some(Transfer { phase: Phase::Finishing, .. }) => Vec::new(),
             _ => {
                 self.transfer = Some(Transfer {
@@ -160,18 +165,18 @@ impl Receiver {
         }
     }
 
-    /// So much of it is on the disk.
+    /// Starts fetching after the first `have` bytes, which are already on disk.
     pub(crate) fn on_begun(&mut self, snapshot: SnapshotId, have: u64) -> Vec<ReceiverAction> {
-        let is_it =
+        let is_match =
             |it: &&mut Transfer| it.snapshot == snapshot && matches!(it.phase, Phase::Beginning);
-        let Some(transfer) = self.transfer.as_mut().filter(is_it) else { return Vec::new() };
+        let Some(transfer) = self.transfer.as_mut().filter(is_match) else { return Vec::new() };
         let (written, received, allowed) = (have, have, have);
         let (gathered, writing) = (Vec::new(), None);
         transfer.phase = Phase::Fetching { written, received, allowed, gathered, writing };
         self.fetch()
     }
 
-    /// The snapshot cannot be restored before these attachments have arrived.
+    /// Starts fetching the attachments that are needed before the snapshot can be restored.
     pub(crate) fn on_lacking(
         &mut self,
         snapshot: SnapshotId,
@@ -212,14 +217,15 @@ impl Receiver {
         actions
     }
 
-    /// A part of a chunk has arrived, so the transfer continues, however slowly.
+    /// Records that a part of a chunk has arrived, so that a slow link is not mistaken for a loss.
     pub(crate) fn on_receiving(&mut self, from: Member) {
         if let Some(transfer) = self.transfer.as_mut().filter(|it| it.from == from) {
             transfer.offers = 0;
         }
     }
 
-    /// An attachment has its name. The snapshot may lack another one.
+    /// Handles an attachment that was verified and renamed. The restore is then retried, and may
+    /// find that another attachment is missing.
     pub(crate) fn on_attachment_finished(&mut self, file: SnapshotId) -> Option<ReceiverAction> {
         let transfer = self.finishing(file)?;
         transfer.snapshot = transfer.offered;
@@ -234,7 +240,7 @@ impl Receiver {
             .filter(|it| it.snapshot == file && matches!(it.phase, Phase::Finishing))
     }
 
-    /// The connection over which it came is gone, with whatever was on its way.
+    /// Handles the loss of the connection to `from` by requesting the chunks in flight again.
     pub(crate) fn on_stream_lost(&mut self, from: Member) -> Vec<ReceiverAction> {
         match &self.transfer {
             Some(transfer) if transfer.from == from => self.fetch(),
@@ -242,7 +248,7 @@ impl Receiver {
         }
     }
 
-    /// Asks for what follows, from the last byte that came.
+    /// Requests the rest of the current file, from the first byte that was not received.
     fn fetch(&mut self) -> Vec<ReceiverAction> {
         let window = self.window_bytes;
         let Some(transfer) = &mut self.transfer else { return Vec::new() };
@@ -254,7 +260,7 @@ impl Receiver {
         *allowed = (*written + window).min(snapshot.bytes);
         let (offset, until) = (*received, *allowed);
         if offset == snapshot.bytes {
-            // What is missing is on its way to the disk.
+            // All bytes have been received, and only their write is outstanding.
             return Vec::new();
         }
         let fetch = ReceiverAction::Send(from, snapshot, SnapshotMessage::Fetch { offset, until });
@@ -264,7 +270,8 @@ impl Receiver {
         }
     }
 
-    /// A chunk came. Only the one that follows what came before counts.
+    /// Buffers a chunk if it starts at the next expected offset and fits in the window. Any other
+    /// chunk is ignored.
     pub(crate) fn on_chunk(
         &mut self,
         snapshot: SnapshotId,
@@ -309,7 +316,7 @@ impl Receiver {
         Some(ReceiverAction::Write { snapshot, offset, pieces: std::mem::take(gathered) })
     }
 
-    /// A piece that ends at `end` is on the disk.
+    /// Advances the window, or finishes the file, after the piece that ends at `end` is durable.
     pub(crate) fn on_piece_written(
         &mut self,
         snapshot: SnapshotId,
@@ -340,19 +347,19 @@ impl Receiver {
         std::iter::once(allow).chain(self.write_if_due()).collect()
     }
 
-    /// Ends the transfer unless its snapshot is still of use, or is already being restored.
+    /// Drops the transfer unless its snapshot is still useful or is already being restored.
     pub(crate) fn abandon_unless(&mut self, is_of_use: impl FnOnce(SnapshotId) -> bool) {
         self.transfer
             .take_if(|it| !matches!(it.phase, Phase::Finishing) && !is_of_use(it.snapshot));
     }
 
-    /// The transfer is over, well or not.
+    /// Ends the transfer of `snapshot` after success or failure, and returns its sender.
     pub(crate) fn end(&mut self, snapshot: SnapshotId) -> Option<Member> {
         let ended = self.transfer.take_if(|transfer| transfer.snapshot == snapshot);
         ended.map(|transfer| transfer.from)
     }
 
-    /// Something failed here. It is tried again after a while.
+    /// Ignores offers for [`PAUSE_TICKS`] after a failure. The next offer then starts a retry.
     pub(crate) fn pause(&mut self) {
         self.pause_ticks = PAUSE_TICKS;
     }
@@ -367,7 +374,7 @@ mod tests {
         Payload::new(Bytes::from_static(text))
     }
 
-    /// The first 4 bytes of 10 are here, and 4 more may come.
+    /// Returns a receiver that has the first 4 of 10 bytes, and a window of 4 more.
     fn receiving() -> (Receiver, SnapshotId) {
         let position = Position { index: Index(8), term: Term(1) };
         let snapshot = SnapshotId { position, bytes: 10, hash: [7; 16] };

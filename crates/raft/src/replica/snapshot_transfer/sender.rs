@@ -1,5 +1,5 @@
-//! The sending half of a snapshot's way: reads what a receiver wants, chunk by chunk, and lets it
-//! go at a limited pace, so that neither the disk nor the network is taken from those who write.
+//! The sending side of a snapshot transfer. It reads the requested ranges chunk by chunk, and
+//! limits the send rate so that the transfer leaves disk and network bandwidth for client writes.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -9,22 +9,23 @@ use super::{SnapshotEnvelope, SnapshotMessage};
 use crate::node::{Member, Payload, SnapshotId};
 use crate::replica::Carried;
 
-/// A receiver that is silent for so many heartbeats is forgotten; it asks again.
+/// A transfer is dropped after this many heartbeats without activity. The receiver can resume it
+/// with another fetch.
 const SILENT_HEARTBEATS_MAX: u32 = 100;
 
-/// Everything that is being sent.
+/// The state of all outgoing transfers.
 ///
-/// Invariant: at most one chunk of each receiver is being read, and at most one of each file waits
-/// to leave.
+/// Invariant: at most one read is in flight for each receiver, and at most one chunk of each file
+/// is buffered for sending.
 #[derive(Debug)]
 pub(crate) struct Sender {
     rate: SendRate,
     pace: Pace,
-    /// Who got a chunk last: the others come first.
+    /// The receiver of the latest chunk. Receivers are served in round-robin order.
     last_served: Option<Member>,
     sendings: BTreeMap<Member, Sending>,
-    /// Who has a chunk being read. A receiver that goes on elsewhere, or is forgotten and comes
-    /// back, waits for that: reads must not pile up however often it changes its mind.
+    /// The receivers with a read in flight. This is separate from `sendings`, so that reads do not
+    /// accumulate when a receiver requests another offset or its transfer is dropped and resumed.
     reading: BTreeSet<Member>,
 }
 
@@ -38,14 +39,14 @@ struct Sending {
 #[derive(Debug)]
 struct File {
     id: SnapshotId,
-    /// The first byte that did not leave yet.
+    /// The offset of the first unsent byte.
     next: u64,
-    /// How far the receiver can take more.
+    /// The end of the receiver's window.
     until: u64,
-    /// What was read, from `next` on.
+    /// The chunk at `next`, if it has been read but not yet sent.
     ready: Option<Payload>,
-    /// It is sent ahead of its fetch. Its chunks may be in flight when that fetch arrives, which
-    /// therefore reports no loss.
+    /// Whether the file is being sent ahead of its fetch. Chunks may be in flight when that fetch
+    /// arrives, so an offset below `next` does not indicate a loss.
     is_prefetched: bool,
 }
 
@@ -59,7 +60,7 @@ impl Sending {
     }
 }
 
-/// A part of a snapshot that is to be read.
+/// A range of a file that a job must read from disk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct ChunkToRead {
     pub(crate) to: Member,
@@ -68,14 +69,14 @@ pub(crate) struct ChunkToRead {
     pub(crate) bytes: u64,
 }
 
-/// How far the sending of a snapshot has come.
+/// The progress of an outgoing snapshot transfer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SendingStatus {
-    /// Who gets it.
+    /// The receiver.
     pub to: Member,
     /// The snapshot.
     pub snapshot: SnapshotId,
-    /// What has left of it.
+    /// The number of bytes sent, including any that the receiver already had.
     pub sent_bytes: u64,
 }
 
@@ -106,8 +107,8 @@ impl Sender {
         });
     }
 
-    /// `from` wants a snapshot that it is offered, from `offset` on. False when that is where it
-    /// gets it from anyway.
+    /// Handles a fetch for a file that is offered to `from`. Returns whether the transfer starts or
+    /// restarts at `offset`; otherwise the fetch only updates the window.
     pub(crate) fn on_fetch(
         &mut self,
         from: Member,
@@ -131,7 +132,7 @@ impl Sender {
         true
     }
 
-    /// Nothing more is sent to `to` until it wants something.
+    /// Drops the transfer to `to`. Nothing more is sent to it until its next fetch.
     pub(crate) fn forget(&mut self, to: Member) {
         self.sendings.remove(&to);
     }
@@ -143,8 +144,8 @@ impl Sender {
             file.until = file.until.max(until);
             return;
         }
-        // A prefetch asks for a whole file, so this is a late update for one that has arrived. It
-        // would never be completed, and would block the files after it.
+        // A prefetch requests a whole file, so this is a late update for a file that has already
+        // arrived. If it were queued, it would never complete and would block the files after it.
         if until < snapshot.bytes {
             return;
         }
@@ -157,7 +158,7 @@ impl Sender {
         sending.files.push_back(file);
     }
 
-    /// Forgets all that `is_offered` denies.
+    /// Drops the transfers of files for which `is_offered` returns false.
     pub(crate) fn retain(&mut self, is_offered: impl Fn(Member, SnapshotId) -> bool) {
         self.sendings.retain(|to, sending| {
             sending.files.retain(|file| is_offered(*to, file.id));
@@ -165,7 +166,7 @@ impl Sender {
         });
     }
 
-    /// The next part that is to be read, if there is any.
+    /// Returns the next chunk to read, and marks its read as in flight.
     pub(crate) fn take_read(&mut self) -> Option<ChunkToRead> {
         let chunk_bytes_max = self.rate.chunk_bytes_max.min(self.rate.bytes_per_heartbeat).max(1);
         let Self { sendings, reading, .. } = self;
@@ -180,7 +181,7 @@ impl Sender {
         })
     }
 
-    /// That part was read, or could not be: then nothing more is sent to `to` until it asks again.
+    /// Handles the result of a read. A failed read drops the transfer until `to` fetches again.
     pub(crate) fn on_read(
         &mut self,
         to: Member,
@@ -190,7 +191,7 @@ impl Sender {
     ) {
         self.reading.remove(&to);
         let file = self.sendings.get_mut(&to).and_then(|sending| sending.file(snapshot));
-        // The receiver may want something else by now.
+        // The receiver may have requested another file or offset during the read.
         let Some(file) = file.filter(|file| file.next == offset) else { return };
         match bytes {
             Some(bytes) => file.ready = Some(Payload::new(bytes)),
@@ -198,8 +199,8 @@ impl Sender {
         }
     }
 
-    /// Gives what is ready to `send` as far as the pace allows; what it does not take is kept for
-    /// later. Returns whom the last part has left for.
+    /// Passes buffered chunks to `send` while the rate limit allows. A chunk that `send` rejects
+    /// stays buffered. Returns the files whose last chunk was sent.
     pub(crate) fn send(
         &mut self,
         me: Member,
@@ -229,13 +230,14 @@ impl Sender {
             if file.next == snapshot.bytes {
                 ended.push(SendingStatus { to: *to, snapshot, sent_bytes: file.next });
             }
-            // The connection took it, so the receiver is there, however slowly it reads.
+            // The connection accepted the chunk, so the receiver counts as active even if it reads
+            // slowly.
             sending.silent_ticks = 0;
         }
         ended
     }
 
-    /// How far the latest file of each receiver has come.
+    /// Returns the progress of the current file of each receiver.
     pub(crate) fn status(&self) -> Vec<SendingStatus> {
         let of = |(to, Sending { files, .. }): (&Member, &Sending)| {
             let file = files.iter().find(|file| file.next < file.id.bytes).or(files.back())?;
@@ -270,7 +272,7 @@ mod tests {
         assert!(sender.on_fetch(to, snapshot, 0, 15));
         let part = ChunkToRead { to, snapshot, offset: 0, bytes: 10 };
         assert_eq!(sender.take_read(), Some(part));
-        // Turns go by while the disk reads.
+        // Several turns pass while the read is in flight.
         for _ in 0..3 {
             sender.send(me, |_| panic!("nothing was read yet"));
             assert_eq!(sender.take_read(), None);
