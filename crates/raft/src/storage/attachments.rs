@@ -70,7 +70,7 @@ struct Directory {
     stale_bytes: AtomicU64,
 }
 
-/// What a running server has, and a program that only reads attachments does not.
+/// The state that is needed to add attachments. Read-only tools do not have it.
 #[derive(Debug)]
 pub(super) struct Writing {
     pub(super) settings: Option<AttachmentSettings>,
@@ -192,7 +192,7 @@ impl Attachments {
         used.filter(|handle| !handle.is_damaged.swap(true, Relaxed)).count()
     }
 
-    /// Has the next snapshot begin a purge.
+    /// Requests that the next snapshot begin a purge.
     pub fn request_purge(&self) {
         self.0.is_purge_requested.store(true, Relaxed);
     }
@@ -288,7 +288,7 @@ impl Attachments {
         let absent = listed.iter().filter(|id| !names.contains(&id.name(EXTENSION)));
         let (set_aside, missing): (Vec<AttachmentId>, Vec<_>) =
             absent.partition(|id| names.contains(&id.name(SET_ASIDE_EXTENSION)));
-        // Without another member to send a snapshot, the rest of this one is all there is.
+        // Without another member to send a snapshot, the intact part of this one is the only copy.
         let has_peers = members.members().nth(1).is_some();
         if has_peers && missing.len() > MISSING_MAX.max(listed.len() / 2) {
             let what = format!("{} of its {} files are missing", missing.len(), listed.len());
@@ -422,7 +422,7 @@ impl Directory {
     /// Reads a whole file in pieces, from the medium and not from the page cache.
     fn read_from_medium(&self, name: &str, mut take: impl FnMut(&[u8])) -> io::Result<()> {
         let file = self.open(name)?;
-        // Nothing is lost if the cache stays.
+        // Dropping the cache is best effort.
         let _ = file.drop_cache();
         let (bytes, mut buffer) = (file.len()?, Vec::new());
         for offset in (0..bytes).step_by(to_size(READ_BYTES)) {
@@ -443,7 +443,7 @@ impl Directory {
 }
 
 impl Attachment {
-    /// What identifies it, without keeping its file.
+    /// The ID of the attachment. Unlike a clone, the ID does not keep the file.
     #[must_use]
     pub fn id(&self) -> AttachmentId {
         self.0.id

@@ -1,5 +1,5 @@
-//! The beginning of the log: what a snapshot covers goes, or all of it where a snapshot takes
-//! its place.
+//! Log compaction: drops the prefix that a snapshot covers, or resets the whole log when a received
+//! snapshot replaces it.
 
 use super::entry::{from_position, to_position};
 use super::hard_state::encode_hard_state;
@@ -17,15 +17,16 @@ impl LogStore {
         from_position(self.wal.last())
     }
 
-    /// Whether the log holds that very entry, or starts behind it.
+    /// Whether the log contains the entry at `position`, or starts immediately after it.
     pub(super) fn holds(&self, position: Position) -> bool {
         self.wal.term(position.index.0) == Some(position.term.0)
     }
 
-    /// Empties the log, durably; it goes on after `position`, which a snapshot covers.
+    /// Durably empties the log, which then continues after `position`. A snapshot must cover it.
     pub(super) fn reset(&mut self, position: Position) -> Result<(), LogError> {
         let hard_state = self.hard_state()?;
-        // The snapshot may have come with a term whose record did not reach the disk in time.
+        // A crash may have lost the hard state with the snapshot's term. The current term must not
+        // be lower than the last term of the log, and a vote in an older term no longer applies.
         let promise = match hard_state.term < position.term {
             true => HardState { term: position.term, vote: None },
             false => hard_state,
@@ -40,8 +41,9 @@ impl LogStore {
         self.preallocate_next()
     }
 
-    /// Lets go of the entries up to `index`. Their segments go after the next
-    /// [`complete`](Self::complete). On a disk too full to note that, they stay until next time.
+    /// Drops the entries up to `index`. Their segments are removed after the next
+    /// [`complete`](Self::complete). If the disk is too full to record the new start of the log,
+    /// the entries stay until the next compaction.
     ///
     /// # Errors
     /// An earlier write failed.
@@ -87,12 +89,14 @@ impl LogStore {
         self.wal.has_removed_before(segment)
     }
 
-    /// Whether the log can be emptied now: that takes a fresh segment.
+    /// Whether the log can be reset now, which requires a fresh segment.
     pub(crate) fn can_reset(&self) -> bool {
         self.wal.has_fresh_segment()
     }
 
-    /// The same, for a reset that will follow. Only that reset may be able to free a full disk.
+    /// Like [`can_reset`](Self::can_reset), but the caller must then reset the log. If a normal
+    /// segment does not fit, this creates a small one, because only the reset may be able to free
+    /// the disk.
     pub(crate) fn prepare_reset(&mut self) -> bool {
         self.wal.prepare_reset()
     }

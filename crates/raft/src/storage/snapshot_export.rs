@@ -1,5 +1,5 @@
-//! Snapshots outside of any server's directory: saving one that comes as a stream, and looking at a
-//! file that somebody has kept. The format is that of a server's own, so either can be looked at.
+//! Snapshot files outside a data directory: saving a streamed snapshot as a backup, and inspecting
+//! such a file. The format is the same as in a data directory, so both kinds can be inspected.
 
 use std::io::{self, Read, Write};
 use std::sync::Arc;
@@ -18,25 +18,25 @@ use super::snapshot_trailer::{bytes_before_trailer, check_trailer};
 use crate::node::{Configuration, Position, SnapshotId, SnapshotPoint};
 use crate::storage::state_machine::StateMachine;
 
-/// A snapshot that is being saved to a file. The file has its name once it is whole and durable;
-/// dropped before that, nothing is left of it.
+/// Saves a snapshot to a file. The file gets its final name only when it is complete and durable.
+/// Dropping the writer before that removes the temporary file.
 ///
-/// Memory holds one piece of it, whatever its size.
+/// The writer buffers only one piece, regardless of the size of the snapshot.
 #[derive(Debug)]
 pub struct SnapshotWriter {
     disk: Arc<dyn Disk>,
     name: String,
     temporary: String,
-    /// `None` once it is finished.
+    /// `None` once `finish` has been called.
     writer: Option<StateWriter>,
 }
 
 impl SnapshotWriter {
-    /// Begins to save a snapshot to the file `name`, which must not exist. `tag` tells this attempt
-    /// from any other that may run at the same time.
+    /// Starts saving a snapshot to the file `name`, which must not exist. `tag` distinguishes the
+    /// temporary file from those of concurrent attempts.
     ///
     /// # Errors
-    /// There is such a file, or the disk failed.
+    /// The file already exists, or the disk failed.
     pub fn begin(
         disk: Arc<dyn Disk>,
         name: &str,
@@ -61,12 +61,12 @@ impl SnapshotWriter {
         Ok(Self { disk, name: name.to_string(), temporary, writer: Some(writer) })
     }
 
-    /// Names the [version of the state](StateMachine::state_version) in the header.
+    /// Records the [version of the state](StateMachine::state_version) in the header.
     pub fn set_state_version(&mut self, version: u16) {
         self.writer.iter_mut().for_each(|writer| writer.set_state_version(version));
     }
 
-    /// Takes the next part of the state.
+    /// Appends the next part of the state.
     ///
     /// # Errors
     /// The disk failed, or is full.
@@ -75,10 +75,10 @@ impl SnapshotWriter {
         written.map_err(|source| self.failed(source))
     }
 
-    /// Ends the file, whose state must have this hash, makes it durable and gives it its name.
+    /// Completes and syncs the file, checks that its hash equals `hash`, and durably renames it.
     ///
     /// # Errors
-    /// The state is another one, somebody else took the name, or the disk failed.
+    /// The hash does not match, a file of that name was created meanwhile, or the disk failed.
     pub fn finish(mut self, hash: [u8; 16]) -> Result<SnapshotId, SnapshotError> {
         let Some(writer) = self.writer.take() else { return Err(SnapshotError::Stopped) };
         let result = self.end(writer, hash);
@@ -105,7 +105,7 @@ impl SnapshotWriter {
     }
 
     fn discard(&self) {
-        // There is nothing that could be done about one that stays.
+        // The removal is best effort.
         let _ = self.disk.remove(&self.temporary);
     }
 }
@@ -118,18 +118,18 @@ impl Drop for SnapshotWriter {
     }
 }
 
-/// What a snapshot says that it is.
+/// The metadata in the header of a snapshot file.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SnapshotMetadata {
-    /// The last entry that it covers.
+    /// The last entry that the snapshot covers.
     pub position: Position,
     /// The size of the file.
     pub bytes: u64,
-    /// The hash of all of it.
+    /// The hash of the position, the configuration and the state.
     pub hash: [u8; 16],
     /// The members of the cluster at that entry.
     pub configuration: Configuration,
-    /// The size of the state in it.
+    /// The size of the serialized state.
     pub state_bytes: u64,
 }
 
@@ -141,18 +141,18 @@ impl From<SnapshotHeader> for SnapshotMetadata {
     }
 }
 
-/// A damaged place in a snapshot's file.
+/// A corrupt byte range of a snapshot file.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CorruptRange {
-    /// Where it begins.
+    /// The file offset of the range.
     pub offset: u64,
-    /// How long it is.
+    /// The length of the range.
     pub bytes: u64,
-    /// What it is.
+    /// A description of the corruption.
     pub what: String,
 }
 
-/// A snapshot's file that somebody has kept.
+/// A snapshot file that is open for inspection or restore, such as a backup.
 #[derive(Debug)]
 pub struct SnapshotFile {
     file: Box<dyn File>,
@@ -173,10 +173,11 @@ impl SnapshotFile {
         super::snapshot_file::declared_bytes(head)
     }
 
-    /// Opens a file and reads what it says that it is.
+    /// Opens a snapshot file and reads its header.
     ///
     /// # Errors
-    /// It cannot be read, is none, is cut short, or a newer program wrote it.
+    /// The file is unreadable, truncated or not a snapshot, or a newer version of the program wrote
+    /// it.
     pub fn open(disk: &dyn Disk, name: &str) -> Result<Self, SnapshotError> {
         let path = disk.path(name);
         let unreadable = |error: io::Error| SnapshotError::Damaged {
@@ -184,7 +185,7 @@ impl SnapshotFile {
             what: error.to_string(),
         };
         let file = disk.open(name).map_err(unreadable)?;
-        // Nothing is lost if the cache stays.
+        // Dropping the cache is best effort.
         let _ = file.drop_cache();
         let file_bytes = file.len().map_err(unreadable)?;
         let before_trailer = bytes_before_trailer(file.as_ref(), file_bytes);
@@ -194,24 +195,24 @@ impl SnapshotFile {
         Ok(Self { file, path, header, has_trailer, file_bytes, attachments: None })
     }
 
-    /// Whether it is a server's own snapshot that needs other files of its directory.
+    /// Whether the snapshot depends on attachments in its data directory.
     #[doc(hidden)]
     #[must_use]
     pub fn has_attachments(&self) -> bool {
         self.header.has_attachments
     }
 
-    /// Names the directory in which [`restore`](Self::restore) finds those files.
+    /// Sets the directory in which [`restore`](Self::restore) finds the attachments.
     #[doc(hidden)]
     #[must_use]
     pub fn with_attachments(self, directory: Arc<dyn Disk>) -> Self {
         Self { attachments: Some(Attachments::new(directory, None)), ..self }
     }
 
-    /// Makes a state machine of the state, which may have attachments.
+    /// Restores a state machine from the snapshot and its attachments, if any.
     ///
     /// # Errors
-    /// It is damaged, an attachment is missing, or what is read is no state.
+    /// The file is corrupt, an attachment is missing, or the state cannot be decoded.
     #[doc(hidden)]
     pub fn restore<M: StateMachine>(&self) -> Result<M, SnapshotError> {
         let Some(attachments) = self.attachments.as_ref().filter(|_| self.has_attachments()) else {
@@ -232,13 +233,13 @@ impl SnapshotFile {
         SnapshotError::Damaged { path: self.path.clone(), what: error.to_string() }
     }
 
-    /// What it says that it is.
+    /// The metadata from the header, with the size of the file including any trailer.
     #[must_use]
     pub fn metadata(&self) -> SnapshotMetadata {
         SnapshotMetadata { bytes: self.file_bytes, ..self.header.clone().into() }
     }
 
-    /// The same file, unless its state is of a later version than `M` reads.
+    /// Returns the file if `M` supports the version of its state.
     ///
     /// # Errors
     /// [`SnapshotError::Version`].
@@ -251,10 +252,11 @@ impl SnapshotFile {
         }
     }
 
-    /// Has the state read, every byte of it checked.
+    /// Passes the state to `read`, which must consume all of it, and verifies the checksums and
+    /// hash.
     ///
     /// # Errors
-    /// It is damaged, or what is read is no state.
+    /// The file is corrupt or depends on attachments, or `read` failed.
     pub fn read_state<T>(
         &self,
         read: impl FnOnce(&mut dyn Read) -> io::Result<T>,
@@ -265,7 +267,7 @@ impl SnapshotFile {
             let what = "it is incomplete without the other files of its data directory";
             return Err(damaged(io::Error::other(what)));
         }
-        // Nothing is lost if the cache stays.
+        // Dropping the cache is best effort.
         let _ = self.file.drop_cache();
         let reader = StateReader::with_header(self.file.as_ref(), self.header.clone(), &stop);
         let (_, state) = reader.decode(read).map_err(damaged)?;
@@ -280,14 +282,14 @@ impl SnapshotFile {
         }
     }
 
-    /// Reads every byte and says which places are damaged, at most [`CORRUPT_RANGES_MAX`] of them.
+    /// Verifies the whole file, and returns at most [`CORRUPT_RANGES_MAX`] corrupt ranges.
     #[must_use]
     pub fn corrupt_ranges(&self) -> Vec<CorruptRange> {
         let mut corrupt_ranges = Vec::new();
         let SnapshotId { bytes, .. } = self.header.id;
         let state_offset = self.header.state_offset();
         for (place, which) in [(0, "first"), (bytes.saturating_sub(SECTOR), "second")] {
-            let told = match SnapshotHeader::read_at(self.file.as_ref(), place, bytes) {
+            let problem = match SnapshotHeader::read_at(self.file.as_ref(), place, bytes) {
                 // A transfer can take the two copies from servers that know different terms.
                 Ok(HeaderStatus::Whole(mut header)) => {
                     header.terms.clone_from(&self.header.terms);
@@ -300,7 +302,7 @@ impl SnapshotFile {
                 Err(what) => what,
             };
             let offset = if place == 0 { 0 } else { bytes.saturating_sub(state_offset) };
-            let what = format!("the {which} of the two headers is damaged: {told}");
+            let what = format!("the {which} of the two headers is damaged: {problem}");
             corrupt_ranges.push(CorruptRange { offset, bytes: state_offset, what });
         }
         self.check_blocks(&mut corrupt_ranges);
@@ -321,14 +323,17 @@ impl SnapshotFile {
             let content = left.min(self.header.content_bytes());
             let bytes = content + 4;
             block.resize(to_size(bytes), 0);
-            let told = match read_exact_at(self.file.as_ref(), &mut block, offset) {
+            let problem = match read_exact_at(self.file.as_ref(), &mut block, offset) {
                 Err(error) => Some(error.to_string()),
                 Ok(()) if !check_block(number, &block) => Some("checksum mismatch".into()),
                 Ok(()) => None,
             };
-            let corrupt_range =
-                |told| CorruptRange { offset, bytes, what: format!("block {number}: {told}") };
-            corrupt_ranges.extend(told.map(corrupt_range));
+            let corrupt_range = |problem| CorruptRange {
+                offset,
+                bytes,
+                what: format!("block {number}: {problem}"),
+            };
+            corrupt_ranges.extend(problem.map(corrupt_range));
             hasher.update(block.get(4..).unwrap_or_default());
             (offset, number, left) = (offset + bytes, number + 1, left - content);
         }
@@ -340,7 +345,7 @@ impl SnapshotFile {
     }
 }
 
-/// As many damaged places of a file are told; who has more of them needs no list.
+/// The maximum number of corrupt ranges that are reported for one file.
 pub const CORRUPT_RANGES_MAX: usize = 1000;
 
 #[cfg(test)]
@@ -441,9 +446,9 @@ mod tests {
         let id = save(&disk, hash()).unwrap();
         let step = usize::try_from(id.bytes / 700).unwrap();
         for at in (0..id.bytes).step_by(step).chain(id.bytes - 600..id.bytes) {
-            let rotten = disk.fork();
-            assert!(rotten.corrupt("file", |bytes| bytes[usize::try_from(at).unwrap()] ^= 4));
-            let corrupt_ranges = corrupt_ranges(&rotten);
+            let corrupt = disk.fork();
+            assert!(corrupt.corrupt("file", |bytes| bytes[usize::try_from(at).unwrap()] ^= 4));
+            let corrupt_ranges = corrupt_ranges(&corrupt);
             let covers = |corrupt_range: &CorruptRange| {
                 (corrupt_range.offset..corrupt_range.offset + corrupt_range.bytes).contains(&at)
             };

@@ -1,6 +1,6 @@
-//! A snapshot as a file: a header, then the state in checksummed blocks, then the header once more.
-//! Written and read as a stream, in pieces, so that neither takes memory in proportion to the
-//! state, nor makes anybody else's sync wait behind a large flush.
+//! The snapshot file format: a header, the state in checksummed blocks, and a copy of the header.
+//! Files are written and read as streams, so memory use does not grow with the state. The writer
+//! syncs after each small piece, so that a log sync never waits for a large flush.
 //!
 //! ```text
 //! header, one sector of 512 bytes, little endian:
@@ -18,10 +18,12 @@
 //! In version 4, the state begins with the list of its attachments: their number as a u64, and for
 //! each its hash `[u8; 16]` and its size u64.
 //!
-//! The hash is the first half of the BLAKE3 over index, term, the configuration with its length,
-//! and the state. Equal states make equal files, except for the list of terms: it has the latest
-//! ones that the writer knows, and earlier releases ignore it. The header comes last, when all else
-//! is synced; a file is a snapshot once it has its name.
+//! The hash is the first half of the BLAKE3 hash of the index, the term, the configuration with its
+//! length, and the state. Equal states produce equal files, except for the list of terms, which has
+//! the latest terms that the writer knows. Earlier releases ignore that list.
+//!
+//! The leading header and configuration are written last, after everything else is synced. The file
+//! counts as a snapshot only once it has been renamed to its final name.
 
 use std::io::{self, Write};
 use std::ops::RangeInclusive;
@@ -36,32 +38,32 @@ use super::attachments::{Attachment, write_list};
 use crate::node::{Configuration, Index, Position, SnapshotId, Term};
 
 const MAGIC: &[u8; 8] = b"KVCTLSNP";
-/// Raised when the layout or the hash changes.
+/// The format version. It is incremented when the layout or the hash changes.
 const VERSION: u16 = 3;
 /// The same layout, for a state that has attachments.
 const WITH_ATTACHMENTS: u16 = 4;
-/// The same layout with state version 0. Such states are written in it: the first release reads it.
+/// The same layout, for state version 0. It is still written so that the first release can read it.
 const UNVERSIONED_STATE: u16 = 2;
 pub(super) const SECTOR: u64 = 512;
 /// The number of terms that fit into a header.
 pub(super) const TERMS_MAX: usize = 27;
-/// The sizes that a block may have, with its checksum.
+/// The valid block sizes, including the checksum.
 const BLOCK_BYTES: RangeInclusive<u32> = 64..=1 << 20;
-/// Configurations are small; a longer one is none.
+/// Configurations are small, so a greater length indicates an invalid header.
 const CONFIGURATION_BYTES_MAX: u32 = 1 << 20;
 
 /// Why a snapshot cannot be used or written.
 #[derive(Debug, thiserror::Error)]
 pub enum SnapshotError {
-    /// It is damaged, or cannot be read.
+    /// The file is corrupt or cannot be read.
     #[error("{path}: {what}")]
     Damaged {
         /// The file.
         path: String,
-        /// What is wrong.
+        /// A description of the problem.
         what: String,
     },
-    /// The machine had no file descriptor or no memory left to open it. That says nothing about it.
+    /// The file could not be opened for lack of file descriptors or memory. It may well be intact.
     #[error("{path} cannot be opened at the moment: {source}")]
     Exhausted {
         /// The file.
@@ -69,7 +71,7 @@ pub enum SnapshotError {
         /// The cause.
         source: io::Error,
     },
-    /// Another version of the program wrote it.
+    /// The file was written in a format version that this program does not support.
     #[error("{path}: unsupported snapshot version {version}; use the program that wrote it")]
     Version {
         /// The file.
@@ -77,7 +79,7 @@ pub enum SnapshotError {
         /// The version of the file, or of the state in it.
         version: u16,
     },
-    /// It could not be written. Nothing rests on it.
+    /// The file could not be written. No data is lost, because nothing depends on it yet.
     #[error("{path}: {source}")]
     Write {
         /// The file.
@@ -85,22 +87,22 @@ pub enum SnapshotError {
         /// The cause.
         source: io::Error,
     },
-    /// Its server stops.
+    /// The operation was canceled because the server is stopping.
     #[error("the server is shutting down")]
     Stopped,
 }
 
-/// Tells long work that nobody waits for it any more. Clones are one flag.
+/// A cancellation flag for long-running jobs. Clones share the same flag.
 #[derive(Clone, Debug, Default)]
 pub struct StopFlag(Arc<AtomicBool>);
 
 impl StopFlag {
-    /// Raises the flag, for good.
+    /// Raises the flag permanently.
     pub fn raise(&self) {
         self.0.store(true, Ordering::Relaxed);
     }
 
-    /// Whether it was raised.
+    /// Whether the flag was raised.
     #[must_use]
     pub fn is_raised(&self) -> bool {
         self.0.load(Ordering::Relaxed)
@@ -114,7 +116,7 @@ impl StopFlag {
     }
 }
 
-/// What a snapshot's header says.
+/// The decoded header and configuration of a snapshot file.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct SnapshotHeader {
     pub(crate) id: SnapshotId,
@@ -127,7 +129,7 @@ pub(crate) struct SnapshotHeader {
 }
 
 impl SnapshotHeader {
-    /// Header and configuration, as they stand at the beginning.
+    /// Encodes the header and the configuration, each with its padding and checksum.
     pub(super) fn encode(&self) -> (Vec<u8>, Vec<u8>) {
         let mut configuration = self.configuration.encode().to_vec();
         let configuration_bytes = u32::try_from(configuration.len()).unwrap_or(u32::MAX);
@@ -159,7 +161,7 @@ impl SnapshotHeader {
         (header, configuration)
     }
 
-    /// What a block holds of the state.
+    /// The number of state bytes in a full block.
     pub(super) fn content_bytes(&self) -> u64 {
         u64::from(self.block_bytes) - 4
     }
@@ -171,34 +173,34 @@ impl SnapshotHeader {
         both.checked_add(self.state_bytes)?.checked_add(blocks.checked_mul(4)?)
     }
 
-    /// Where the blocks begin.
+    /// The file offset of the first block.
     pub(super) fn state_offset(&self) -> u64 {
         let configuration_bytes = self.configuration.encode().len();
         SECTOR + padded(u32::try_from(configuration_bytes).unwrap_or(u32::MAX))
     }
 
-    /// Reads the copy at the beginning or, if that is rotten, the one at the end.
+    /// Reads the leading header, or the trailing copy if the leading one is corrupt.
     pub(crate) fn read(file: &dyn File, path: &str) -> Result<Self, SnapshotError> {
         let damaged = |what: String| SnapshotError::Damaged { path: path.to_string(), what };
         let bytes = file.len().map_err(|error| damaged(error.to_string()))?;
         Self::read_within(file, path, bytes)
     }
 
-    /// The same for a snapshot that fills only the first `bytes` of the file.
+    /// Like [`read`](Self::read), for a snapshot that fills only the first `bytes` of the file.
     pub(super) fn read_within(
         file: &dyn File,
         path: &str,
         bytes: u64,
     ) -> Result<Self, SnapshotError> {
         let damaged = |what: String| SnapshotError::Damaged { path: path.to_string(), what };
-        let mut complaint = None;
+        let mut first_error = None;
         let places = [Some(0), bytes.checked_sub(SECTOR)].into_iter().flatten();
-        // What cannot be read is told below.
-        let may_be_one = |place| {
+        // An unreadable sector may be a header. The loop below reports the read error.
+        let may_be_header = |place| {
             let mut begin = [0; MAGIC.len()];
             bytes >= SECTOR && read_exact_at(file, &mut begin, place).is_err() || begin == *MAGIC
         };
-        if !places.clone().any(may_be_one) {
+        if !places.clone().any(may_be_header) {
             let what = "not a snapshot file, or a damaged one: no snapshot header was found";
             return Err(damaged(what.into()));
         }
@@ -208,13 +210,13 @@ impl SnapshotHeader {
                 Ok(HeaderStatus::Version(version)) => {
                     return Err(SnapshotError::Version { path: path.to_string(), version });
                 }
-                Err(what) => complaint = complaint.or(Some(what)),
+                Err(what) => first_error = first_error.or(Some(what)),
             }
         }
-        Err(damaged(complaint.unwrap_or_default()))
+        Err(damaged(first_error.unwrap_or_default()))
     }
 
-    /// Reads the header at `place`, and the configuration behind or before it.
+    /// Reads the header at offset `place`, and the configuration next to it.
     pub(super) fn read_at(file: &dyn File, place: u64, bytes: u64) -> Result<HeaderStatus, String> {
         let mut header = [0; 512];
         read_exact_at(file, &mut header, place).map_err(|error| error.to_string())?;
@@ -306,7 +308,7 @@ fn decode_header(header: &[u8; 512]) -> Option<RawHeader> {
     })
 }
 
-/// What a configuration takes in the file.
+/// The size of a configuration in the file, including its padding and checksum.
 fn padded(configuration_bytes: u32) -> u64 {
     (u64::from(configuration_bytes) + 4).next_multiple_of(SECTOR)
 }
@@ -322,12 +324,12 @@ pub(super) fn block_checksum(number: u64, content: &[u8]) -> u32 {
     hasher.finalize()
 }
 
-/// The hash of a snapshot in the making.
+/// Computes the hash of a snapshot incrementally.
 #[derive(Clone, Debug, Default)]
 pub struct StateHasher(Hasher);
 
 impl StateHasher {
-    /// That of a state at this position, with this configuration in force there.
+    /// Starts the hash of a snapshot at `position`, with the configuration in effect there.
     #[must_use]
     pub fn new(position: Position, configuration: &Configuration) -> Self {
         let configuration = configuration.encode();
@@ -339,12 +341,12 @@ impl StateHasher {
         Self(hash)
     }
 
-    /// The next part of the state.
+    /// Adds the next part of the state.
     pub fn update(&mut self, state: &[u8]) {
         self.0.update(state);
     }
 
-    /// The hash of all of it.
+    /// Returns the hash of the snapshot.
     #[must_use]
     pub fn finish(self) -> [u8; 16] {
         let mut half = [0; 16];
@@ -353,27 +355,27 @@ impl StateHasher {
     }
 }
 
-/// In what portions a snapshot is written.
+/// The units in which a snapshot is written.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct PieceSizes {
-    /// What one checksum covers.
+    /// The size of a checksummed block.
     pub(super) block_bytes: u32,
-    /// What is written between two syncs.
+    /// The number of bytes written between two syncs.
     pub(super) piece_bytes_max: u64,
 }
 
-/// Takes a state as a stream and writes it behind the place of the header.
+/// Streams a state into the blocks of a snapshot file, and writes the headers at the end.
 #[derive(Debug)]
 pub(super) struct StateWriter {
     file: Box<dyn File>,
     stop: StopFlag,
     hash: StateHasher,
-    /// What is known of it so far.
+    /// The header. Its sizes and hash are complete only in `finish`.
     header: SnapshotHeader,
-    /// Blocks that were finished.
+    /// The number of completed blocks.
     blocks: u64,
     content: Vec<u8>,
-    /// What was not written yet, and where it goes.
+    /// Completed blocks that have not been written yet. They belong at `piece_offset`.
     piece: Vec<u8>,
     piece_offset: u64,
     piece_bytes_max: usize,
@@ -388,7 +390,7 @@ impl StateWriter {
         self.header.terms = terms;
     }
 
-    /// Lists the attachments of the state, before any of it is written.
+    /// Writes the list of attachments. This must precede the first byte of the state.
     pub(super) fn list(&mut self, attachments: &[Attachment]) -> io::Result<()> {
         self.header.has_attachments = !attachments.is_empty();
         if attachments.is_empty() { Ok(()) } else { write_list(self, attachments) }
@@ -425,7 +427,7 @@ impl StateWriter {
         }
     }
 
-    /// Ends the file, durably; it has no name that counts yet.
+    /// Writes the remaining blocks and both headers, and syncs the file. The caller renames it.
     pub(super) fn finish(mut self) -> io::Result<SnapshotId> {
         self.end_block()?;
         let too_large = || io::Error::other("the state is too large");
@@ -438,7 +440,7 @@ impl StateWriter {
         write_all_at(self.file.as_ref(), &configuration, SECTOR)?;
         write_all_at(self.file.as_ref(), &header, 0)?;
         if self.file.len()? > self.header.id.bytes {
-            // It was written into a longer file.
+            // The reserved file was longer than the snapshot.
             self.file.set_len(self.header.id.bytes)?;
         }
         uninterrupted(|| self.file.sync_all())?;
@@ -457,8 +459,8 @@ impl StateWriter {
         if self.piece.len() >= self.piece_bytes_max { self.end_piece() } else { Ok(()) }
     }
 
-    /// Writes a piece and waits for the disk to have it: many small flushes leave room for the
-    /// log's own between them, where one large one would not.
+    /// Writes and syncs the buffered piece. Log syncs can interleave with many small flushes, but
+    /// would have to wait for a single large one.
     fn end_piece(&mut self) -> io::Result<()> {
         self.stop.check()?;
         write_all_at(self.file.as_ref(), &self.piece, self.piece_offset)?;
@@ -486,16 +488,17 @@ impl Write for StateWriter {
     }
 }
 
-/// Whether a block, checksum first, is whole.
+/// Whether a block matches the checksum in its first four bytes.
 pub(super) fn check_block(number: u64, block: &[u8]) -> bool {
     block.split_first_chunk::<4>().is_some_and(|(checksum, content)| {
         block_checksum(number, content) == u32::from_le_bytes(*checksum)
     })
 }
 
-/// How much of a file that is being received is whole from its beginning on, and need not be sent
-/// again. What the power left of the rest is unknown.
-pub(super) fn whole_prefix(file: &dyn File, id: SnapshotId, stop: &StopFlag) -> u64 {
+/// Returns the length of the intact prefix of a partially received file, which need not be sent
+/// again. The file's length is not enough, because a power failure may have left unsynced ranges
+/// with arbitrary content.
+pub(super) fn intact_prefix(file: &dyn File, id: SnapshotId, stop: &StopFlag) -> u64 {
     let Ok(bytes) = file.len() else { return 0 };
     let Ok(HeaderStatus::Whole(header)) = SnapshotHeader::read_at(file, 0, id.bytes) else {
         return 0;

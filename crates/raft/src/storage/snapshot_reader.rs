@@ -17,7 +17,7 @@ use crate::storage::state_machine::StateMachine;
 /// Smaller states load faster without additional threads.
 pub(super) const PARALLEL_BYTES_MIN: u64 = 4 << 20;
 
-/// The blocks that are read at once. At the default size they fit into the processor's cache.
+/// The blocks that are read at once. At the default size they fit into the CPU cache.
 const RUN_BLOCKS: u64 = 8;
 
 /// The runs that may wait for the decoding thread.
@@ -38,18 +38,18 @@ pub(super) struct StateReader<'a> {
 }
 
 impl<'a> StateReader<'a> {
-    /// Begins to read the file at `path`, from the medium and not from the cache.
+    /// Opens a reader for the file at `path`. It drops the cached pages, so that it reads the disk.
     pub(super) fn open(
         file: &'a dyn File,
         path: &str,
         stop: &'a StopFlag,
     ) -> Result<Self, SnapshotError> {
-        // Nothing is lost if the cache stays.
+        // Dropping the cache is best effort.
         let _ = file.drop_cache();
         Ok(Self::with_header(file, SnapshotHeader::read(file, path)?, stop))
     }
 
-    /// Begins to read a file whose header was read before.
+    /// Opens a reader for a file whose header has already been read.
     pub(super) fn with_header(
         file: &'a dyn File,
         header: SnapshotHeader,
@@ -81,7 +81,7 @@ impl<'a> StateReader<'a> {
         }
     }
 
-    /// Makes a state machine of the state, whose attachments must be among `attachments`.
+    /// Restores a state machine. The snapshot's attachments must be among `attachments`.
     pub(super) fn restore<M: StateMachine>(
         self,
         attachments: &Attachments,
@@ -172,7 +172,7 @@ impl<'a> StateReader<'a> {
         Ok(())
     }
 
-    /// Returns the header, if it has the hash of what was read.
+    /// Checks the hash of the state against the header, and returns the header.
     fn finish(self) -> io::Result<SnapshotHeader> {
         match self.hash.finish() == self.header.id.hash {
             true => Ok(self.header),
@@ -206,7 +206,7 @@ impl<N: FnMut(&mut Vec<u8>) -> io::Result<()>> Read for Stream<N> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         if self.given >= self.run.len() {
             self.given = 0;
-            // A caller that reads on after an error must not get unverified bytes.
+            // A caller that continues to read after an error must not get unverified bytes.
             (self.next)(&mut self.run).inspect_err(|_| self.run.clear())?;
         }
         let given = self.run.get(self.given..).unwrap_or_default().read(buffer)?;

@@ -1,13 +1,17 @@
-//! The snapshots of a server: files in a directory, each of which either has its final name and is
-//! whole, or does not count. Everything here takes long, so it is made of functions that run
-//! wherever their caller likes and share nothing but the directory.
+//! The directory that holds a server's snapshots. Its operations are slow, so they run in jobs, on
+//! any thread.
+//!
+//! A snapshot is written under a temporary name, synced, and verified by reading it back. Only then
+//! is it renamed and the directory synced. A crash therefore leaves either a complete snapshot
+//! under its final name, or a temporary file that is never loaded. Older snapshots are removed only
+//! after the new one is durable.
 //!
 //! ```text
-//! {index:016x}-{term:016x}.own         written by this server, out of its own log
-//! {index:016x}-{term:016x}.received    sent by another one
-//! {index}-{term}-{bytes}-{hash}.part   being received; says in its name what it will be
-//! {index:016x}-{term:016x}.parity      can restore damaged parts of the own one
-//! next.writing                         space held for the next own one, which is written there
+//! {index:016x}-{term:016x}.own         written by this server from its own state
+//! {index:016x}-{term:016x}.received    received from another server
+//! {index}-{term}-{bytes}-{hash}.part   a partial transfer, named after the expected ID
+//! {index:016x}-{term:016x}.parity      parity that can repair the .own file
+//! next.writing                         reserved space, into which the next .own file is written
 //! ```
 //!
 //! The [attachments](super::attachments) of the snapshots are in the same directory.
@@ -23,7 +27,7 @@ use super::attachments::{
 };
 use super::reserved_space::{NEXT, ReservedSpace};
 use super::snapshot_file::{
-    PieceSizes, SnapshotError, SnapshotHeader, StateWriter, StopFlag, whole_prefix,
+    PieceSizes, SnapshotError, SnapshotHeader, StateWriter, StopFlag, intact_prefix,
 };
 use super::snapshot_reader::StateReader;
 use crate::node::{Configuration, Index, Position, SnapshotId, SnapshotPoint, Term};
@@ -40,7 +44,7 @@ mod tests;
 pub(crate) use attached::Lacking;
 pub use options::SnapshotOptions;
 
-/// Where a snapshot comes from. Only an own one proves that the log once reached its position.
+/// The origin of a snapshot. Only an `Own` one proves that the local log once reached its position.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Origin {
     /// Another server sent it.
@@ -58,7 +62,7 @@ impl Origin {
     }
 }
 
-/// A file whose name says that it is a snapshot.
+/// A snapshot file, as identified by its name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Stored {
     pub(super) position: Position,
@@ -75,7 +79,7 @@ impl Stored {
         Self { origin: Origin::Own, ..self }.name().replace("own", "parity")
     }
 
-    /// Parity without its snapshot stands for a snapshot that is missing.
+    /// Parses a file name. A parity file counts as its snapshot, so that a missing one is noticed.
     fn parse(name: &str) -> Option<Self> {
         let (position, extension) = name.split_once('.')?;
         let (index, term) = position.split_once('-')?;
@@ -97,7 +101,7 @@ fn part_name(id: SnapshotId) -> String {
     format!("{:016x}-{:016x}-{:016x}-{hash}.part", index.0, term.0, id.bytes)
 }
 
-/// The last entry of the snapshot that is received into a file of this name.
+/// The last index of the snapshot that is being received into the `.part` file of this name.
 fn part_index(name: &str) -> Option<Index> {
     let (index, _) = name.strip_suffix(".part")?.split_once('-')?;
     u64::from_str_radix(index, 16).ok().map(Index)
@@ -130,13 +134,13 @@ type Head<'a> = (u16, &'a [Attachment]);
 #[derive(Clone, Debug)]
 pub struct SnapshotStore {
     pub(super) disk: Arc<dyn Disk>,
-    /// Nobody else may open the directory while long work may still touch it.
+    /// Keeps the data directory locked while a job may still access it.
     _lock: Arc<wal::Lock>,
     pub(super) options: SnapshotOptions,
     stop: StopFlag,
     pub(super) reserved: Arc<ReservedSpace>,
     attachments: Attachments,
-    /// The start has read this snapshot with the help of its parity, so it must be replaced.
+    /// The snapshot that had to be repaired from its parity at startup, and must be replaced.
     pub(crate) mended: Option<SnapshotId>,
     /// The terms that this clone records in the snapshot that it writes.
     terms: Vec<Position>,
@@ -163,12 +167,12 @@ impl SnapshotStore {
         Self { attachments: spill.clone(), ..store }
     }
 
-    /// Ends all long work soon: its server stops.
+    /// Cancels the running jobs at their next check, because the server is stopping.
     pub fn stop(&self) {
         self.stop.raise();
     }
 
-    /// Bytes that may still be allocated here.
+    /// The free space of the disk, or 0 if it cannot be determined.
     pub(crate) fn free_bytes(&self) -> u64 {
         self.disk.room().unwrap_or(0)
     }
@@ -177,7 +181,7 @@ impl SnapshotStore {
         self.options
     }
 
-    /// The snapshots there are, the best to start from last.
+    /// Lists the snapshots in ascending order of preference for startup.
     pub(super) fn list(&self) -> io::Result<Vec<Stored>> {
         let mut stored: Vec<Stored> =
             self.disk.list()?.iter().filter_map(|name| Stored::parse(name)).collect();
@@ -186,7 +190,7 @@ impl SnapshotStore {
         Ok(stored)
     }
 
-    /// Removes what was left half written, but for the space that is held for the next snapshot.
+    /// Removes partially written files, except the one that reserves space for the next snapshot.
     pub(super) fn remove_unfinished(&self) -> io::Result<()> {
         for name in self.disk.list()?.iter().filter(|name| name.ends_with(".writing")) {
             match name == NEXT {
@@ -197,8 +201,8 @@ impl SnapshotStore {
         Ok(())
     }
 
-    /// Writes a state as a snapshot: durable under its name, and read back from the medium, when
-    /// this returns.
+    /// Writes `image` as a snapshot. On success, the file is durable under its final name, and was
+    /// verified by reading it back from the disk.
     pub(crate) fn write<M: StateMachine>(
         &self,
         point: &SnapshotPoint,
@@ -215,7 +219,8 @@ impl SnapshotStore {
         Ok(id)
     }
 
-    /// Restores the new snapshot before it gets its name, so that no start finds an unusable one.
+    /// Test-restores the new snapshot before its rename, so that startup never finds an unusable
+    /// one.
     fn test_next<M: StateMachine>(&self) -> io::Result<()> {
         if !M::TEST_SNAPSHOTS {
             return Ok(());
@@ -259,8 +264,8 @@ impl SnapshotStore {
             .map_err(|source| self.write_error(NEXT, source))
     }
 
-    /// Reads the new snapshot from the medium before it gets its name, because it may replace an
-    /// intact one of the same position.
+    /// Verifies the new snapshot on disk before it is renamed, because the rename may replace an
+    /// intact snapshot at the same position.
     fn verify_next(&self, id: SnapshotId) -> io::Result<()> {
         let file = self.disk.open(NEXT)?;
         let reader =
@@ -271,8 +276,8 @@ impl SnapshotStore {
         Err(io::Error::other("it failed verification after it was written"))
     }
 
-    /// Writes a snapshot into the space that is held for it, and beyond that if it must. After a
-    /// failure that space is held as before.
+    /// Writes a snapshot into the reserved file, which grows if necessary, and renames it to
+    /// `name`. After a failure, the reservation is restored to its previous size.
     fn write_next(
         &self,
         point: &SnapshotPoint,
@@ -323,12 +328,12 @@ impl SnapshotStore {
         uninterrupted(|| self.disk.sync())
     }
 
-    /// Reads a snapshot from the medium, all of it, and says which it is.
+    /// Verifies a whole snapshot file, bypassing the page cache, and returns its ID.
     pub(super) fn verify(&self, stored: Stored) -> Result<SnapshotId, SnapshotError> {
         Ok(self.read(self.open(stored)?.as_ref(), stored, |reader| reader.verify())?.id)
     }
 
-    /// Whether the snapshot of this name is still what it was.
+    /// Verifies that the snapshot `id` still exists and is intact.
     pub(crate) fn check(&self, id: SnapshotId) -> Result<(), SnapshotError> {
         let stored = self.find(id)?;
         match self.verify(stored)? == id {
@@ -339,7 +344,7 @@ impl SnapshotStore {
         }
     }
 
-    /// Makes a state machine out of a snapshot, checking every byte of it.
+    /// Restores a state machine from a snapshot, and verifies the whole state.
     pub(super) fn restore<M: StateMachine>(
         &self,
         stored: Stored,
@@ -394,7 +399,7 @@ impl SnapshotStore {
         }
     }
 
-    /// What a snapshot's header says, as far as that can be read of a damaged one.
+    /// Reads only the header of a snapshot, which may succeed even if the state is corrupt.
     pub(super) fn header(&self, stored: Stored) -> Result<SnapshotHeader, SnapshotError> {
         let name = stored.name();
         let file =
@@ -402,8 +407,8 @@ impl SnapshotStore {
         SnapshotHeader::read(file.as_ref(), &self.disk.path(&name))
     }
 
-    /// Removes all snapshots that are older than the newest of `needed` and not among them, and
-    /// what abandoned transfers have left of older ones, and then the unused attachments.
+    /// Removes the snapshots that are older than the newest of `needed` and not among them, the
+    /// partial files of older transfers, and finally the unused attachments.
     pub(crate) fn prune(&self, needed: &[SnapshotId]) -> io::Result<u64> {
         let newest = needed.iter().map(|id| id.position.index).max().unwrap_or_default();
         let is_needed = |stored: &Stored| needed.iter().any(|id| id.position == stored.position);
@@ -431,7 +436,7 @@ impl SnapshotStore {
         Ok(removed)
     }
 
-    /// Removes a received snapshot that is not wanted after all.
+    /// Removes a received snapshot that the node has decided not to install.
     pub(crate) fn discard_received(&self, id: SnapshotId) -> io::Result<()> {
         let stored = Stored { position: id.position, origin: Origin::Received };
         self.remove_if_there(&stored.name())
@@ -439,7 +444,7 @@ impl SnapshotStore {
 
     // ------------------------------------------------------------------ sending and receiving
 
-    /// Bytes of a snapshot's file, to be sent.
+    /// Reads a chunk of a snapshot file for sending. The receiver verifies it.
     pub(crate) fn read_chunk(
         &self,
         id: SnapshotId,
@@ -458,13 +463,13 @@ impl SnapshotStore {
 
     fn find(&self, id: SnapshotId) -> Result<Stored, SnapshotError> {
         let of = |origin| Stored { position: id.position, origin };
-        let is_it = |stored: &Stored| self.header(*stored).is_ok_and(|header| header.id == id);
-        let found = [Origin::Own, Origin::Received].map(of).into_iter().find(is_it);
+        let is_match = |stored: &Stored| self.header(*stored).is_ok_and(|header| header.id == id);
+        let found = [Origin::Own, Origin::Received].map(of).into_iter().find(is_match);
         found.ok_or_else(|| self.damaged(of(Origin::Own), "it is missing or damaged".into()))
     }
 
-    /// Begins to receive a snapshot, or goes on where an earlier attempt ended. Returns how much
-    /// of it is here. What was being received of others is removed.
+    /// Starts or resumes receiving a snapshot, and returns the length of the intact prefix on disk.
+    /// Partial files of other snapshots are removed, unless they keep useful attachments.
     pub(crate) fn begin_receiving(&self, id: SnapshotId) -> Result<u64, SnapshotError> {
         let name = part_name(id);
         let begin = || -> io::Result<u64> {
@@ -479,7 +484,7 @@ impl SnapshotStore {
             let have = here.as_ref().map_or(Ok(0), |file| file.len())?;
             self.release_for(id.bytes.saturating_sub(have))?;
             if let Some(file) = here {
-                return Ok(whole_prefix(file.as_ref(), id, &self.stop));
+                return Ok(intact_prefix(file.as_ref(), id, &self.stop));
             }
             drop(self.disk.create(&name)?);
             uninterrupted(|| self.disk.sync())?;
@@ -515,8 +520,8 @@ impl SnapshotStore {
         })
     }
 
-    /// Ends receiving: checks every byte, makes the state machine, and gives the file its name.
-    /// One that is not what it should be is removed, to be fetched anew.
+    /// Verifies a received file, restores the state machine, and durably renames the file. A file
+    /// that fails verification is removed, so that the next attempt fetches it from the start.
     pub(crate) fn finish_receiving<M: StateMachine>(
         &self,
         id: SnapshotId,

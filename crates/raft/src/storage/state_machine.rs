@@ -1,5 +1,5 @@
-//! What Raft replicates: anything that turns a sequence of commands into states, the same on every
-//! server.
+//! The interface of the replicated state machine, which applies the same sequence of commands on
+//! every server.
 
 use std::io::{self, Read, Write};
 
@@ -8,13 +8,13 @@ use bytes::Bytes;
 use crate::node::Index;
 use crate::storage::attachments::{Attachment, Attachments};
 
-/// A deterministic state machine. Given the same commands at the same indexes it must end in the
-/// same state and give the same replies, on every server and in every run: it may look at nothing
-/// but its own state and the command.
+/// A deterministic state machine. The same commands at the same indexes must produce the same state
+/// and the same replies, on every server and in every run. Applying a command may therefore depend
+/// only on the state and the command.
 ///
 /// # Example
 ///
-/// The last command, as a state machine.
+/// A register that stores the last command.
 ///
 /// ```
 /// use std::io::{self, Read, Write};
@@ -76,11 +76,11 @@ use crate::storage::attachments::{Attachment, Attachments};
 /// # Ok::<(), Box<dyn std::error::Error>>(())
 /// ```
 pub trait StateMachine: Sized + Send + 'static {
-    /// What applying a command answers to whoever proposed it.
+    /// The result of a command, which is returned to the client that proposed it.
     type Reply;
 
-    /// The state at one moment, which later commands do not change. Long work is done on it, on
-    /// another thread.
+    /// A point-in-time view of the state, which later commands do not change. Snapshots are written
+    /// from it on another thread.
     type Image: Send + 'static;
 
     /// The highest [`state_version`](Self::state_version) that [`restore`](Self::restore) reads.
@@ -99,18 +99,17 @@ pub trait StateMachine: Sized + Send + 'static {
     #[doc(hidden)]
     const WRITES_PARITY: bool = false;
 
-    /// Applies a committed command. A command that the machine does not like is a reply; an error
-    /// says that this program cannot know what the command means.
+    /// Applies a committed command. A command that the state machine rejects must produce a reply.
+    /// An error means only that this version of the program cannot interpret the command.
     ///
     /// # Errors
-    /// The command cannot be decoded. The server stops: skipping it would make its state differ
-    /// from the others'.
+    /// The command cannot be decoded. The server then stops, because skipping the command would
+    /// make its state diverge from that of the other servers.
     fn apply(&mut self, index: Index, command: &Bytes) -> Result<Self::Reply, Undecodable>;
 
-    /// Applies committed commands one after the other, and hands each reply to `answer`. A machine
-    /// whose state is larger than the processor's caches may do better than this: many places in
-    /// memory that are read side by side take hardly longer than one. That must not show in states
-    /// or replies.
+    /// Applies committed commands in order, and passes each reply to `answer`. A state machine that
+    /// is larger than the CPU caches can override this to overlap the cache misses of several
+    /// commands. The resulting state and replies must be the same.
     ///
     /// # Errors
     /// A command cannot be decoded. Those before it were applied and answered.
@@ -139,34 +138,37 @@ pub trait StateMachine: Sized + Send + 'static {
         self.apply_all(commands, answer).map(|()| None)
     }
 
-    /// The entry at `index` is committed and holds no command. The machine keeps its own count of
-    /// what it has applied, so that state and count can never part.
+    /// Advances the applied index past a committed entry that has no command. The state machine
+    /// tracks that index itself, so that the index always matches the state.
     fn advance(&mut self, index: Index);
 
-    /// The last entry that was applied, or noted by [`advance`](Self::advance). It is part of the
-    /// state: [`write`](Self::write) must save it, and [`restore`](Self::restore) must restore it.
+    /// The index of the last entry that was applied or passed to [`advance`](Self::advance). It is
+    /// part of the state: [`write`](Self::write) must save it, and [`restore`](Self::restore) must
+    /// restore it.
     fn applied(&self) -> Index;
 
-    /// The state as it is now. It should take no time in proportion to its size: commands wait.
+    /// Returns an image of the current state. This blocks the replica, so its cost should not grow
+    /// with the size of the state.
     fn image(&self) -> Self::Image;
 
-    /// Writes a state, all of it, as a stream. Equal states must give equal bytes.
+    /// Serializes the whole state to `out`. Equal states must produce equal bytes.
     ///
     /// # Errors
-    /// Those of `out`.
+    /// Writing to `out` failed.
     fn write(image: Self::Image, out: &mut dyn Write) -> io::Result<()>;
 
-    /// The version of what [`write`](Self::write) makes of this state. It stands in the header of a
-    /// snapshot, so that an older program refuses to start, and does not take the file for damaged.
+    /// The version of the format in which [`write`](Self::write) serializes this state. It is
+    /// stored in the snapshot header, so that an older program refuses to start instead of treating
+    /// the file as corrupt.
     fn state_version(image: &Self::Image) -> u16 {
         let _ = image;
         0
     }
 
-    /// An upper bound, in bytes, of what [`write`](Self::write) would write of the present state.
-    /// It is asked for all the time, so it must not take longer for a larger state. With `None` the
-    /// replica assumes the size of the newest snapshot and of all entries since, and cannot know
-    /// that commands have made the state smaller.
+    /// An upper bound, in bytes, of the output of [`write`](Self::write) for the current state. It
+    /// is called frequently, and must take constant time. If it returns `None`, the replica uses
+    /// the size of the newest snapshot plus all later entries, and cannot detect that the state has
+    /// shrunk.
     fn state_bytes_max(&self) -> Option<u64> {
         None
     }
@@ -180,17 +182,18 @@ pub trait StateMachine: Sized + Send + 'static {
 
     /// Whether this command can only make the state smaller. A server whose disk is nearly full
     /// still accepts such commands when it refuses others. [`apply`](Self::apply) must not depend
-    /// on the answer.
+    /// on the result.
     fn gives_space_back(command: &Bytes) -> bool {
         let _ = command;
         false
     }
 
-    /// Reads back what [`write`](Self::write) wrote, up to its end. It must have no side effects:
-    /// it runs while another instance is in use, and its result may be discarded.
+    /// Deserializes the output of [`write`](Self::write), and must consume all of it. It must have
+    /// no side effects: it runs while another instance is in use, and its result may be discarded.
     ///
     /// # Errors
-    /// Those of `input`, or what is read is no state; [`io::ErrorKind::InvalidData`] then.
+    /// Reading from `input` failed, or the data is not a valid state. The latter should be reported
+    /// as [`io::ErrorKind::InvalidData`].
     fn restore(input: &mut dyn Read) -> io::Result<Self>;
 
     // The remaining methods serve a machine that keeps a part of its state in `Attachments`.
@@ -320,6 +323,6 @@ pub trait SlowCommand<M: StateMachine>: Send + Sync {
 pub struct Undecodable {
     /// The entry.
     pub index: Index,
-    /// What the decoder says.
+    /// The decoder's error message.
     pub reason: String,
 }

@@ -17,7 +17,7 @@ const WRITING_SHARE: f64 = 0.85;
 /// An urgent attachment is synced after this many pieces.
 const URGENT_PIECES: u64 = 4;
 
-/// If the log's syncs take several times this long, so many times more is written between syncs.
+/// If a log sync takes `n` times this long, `n` pieces are written between two attachment syncs.
 const FAST_SYNC_MS: u64 = 20;
 
 /// How an attachment is added.

@@ -1,9 +1,10 @@
 //! Snapshots that list [attachments](super::super::attachments): which files they keep, and how
-//! those reach another server.
+//! those are transferred to another server.
 //!
 //! The receiver first gets the snapshot file, and then each listed attachment that it lacks. An
-//! attachment travels like a snapshot, under the position of the snapshot and its own size and
-//! hash. Attachments that have arrived are not sent again, even for a later snapshot.
+//! attachment is transferred like a snapshot, and is identified by the position of the snapshot and
+//! its own size and hash. Attachments that have arrived are not sent again, even for a later
+//! snapshot.
 
 use std::io;
 
@@ -19,11 +20,11 @@ use crate::node::SnapshotId;
 /// The attachments that a received snapshot file still needs.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Lacking {
-    /// The one to fetch now. Its empty file has been created.
+    /// The attachment to fetch now. Its empty file has been created.
     pub(crate) next: SnapshotId,
     /// The others, in the order in which they will be fetched.
     pub(crate) later: Vec<SnapshotId>,
-    /// The size of all of them.
+    /// The total size of `next` and `later`.
     pub(crate) bytes: u64,
 }
 
@@ -46,7 +47,7 @@ impl SnapshotStore {
         StateReader::with_header(file, header, &self.stop).attachments()
     }
 
-    /// The attachments of a snapshot whose file is intact or can be mended.
+    /// The attachments of a snapshot whose file is intact or can be repaired from its parity.
     pub(in crate::storage) fn attachments_of(
         &self,
         stored: Stored,
@@ -79,7 +80,7 @@ impl SnapshotStore {
         })
     }
 
-    /// Reads a part of an attachment, to be sent.
+    /// Reads a chunk of an attachment for sending.
     pub(crate) fn read_attachment_chunk(
         &self,
         file: SnapshotId,
@@ -144,7 +145,7 @@ impl SnapshotStore {
         begin().map_err(|source| self.write_error(&name, source))
     }
 
-    /// Verifies an attachment that has arrived, and gives it its name.
+    /// Verifies a received attachment, and renames it to its final name.
     pub(crate) fn finish_attachment(&self, file: SnapshotId) -> Result<(), SnapshotError> {
         let name = part_name(file);
         let published = self.disk.open(&name).and_then(|part| {

@@ -1,18 +1,19 @@
 //! The sizes and rates of snapshot files and transfers.
 
-/// How snapshots are written and sent.
+/// Options for writing and transferring snapshots.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SnapshotOptions {
-    /// What one checksum covers, and the most that is sent again of what was received already.
+    /// The size of a checksummed block. An interrupted transfer resumes at a block boundary.
     pub block_bytes: u32,
-    /// How much is written between two syncs: a sync of the log may wait for one such piece.
+    /// The number of bytes written between two syncs. A log sync may have to wait for one such
+    /// piece.
     pub piece_bytes_max: u64,
-    /// How much of a snapshot a receiver lets come before it is on its disk.
+    /// The receiver's flow control window: the bytes that may be requested but not yet durable.
     pub window_bytes: u64,
-    /// How much is sent in one message.
+    /// The maximum number of file bytes in one message.
     pub chunk_bytes_max: u64,
-    /// The most that is sent per heartbeat, to all followers together. Below that, the rate follows
-    /// the commit latency.
+    /// The maximum number of bytes sent per heartbeat interval, to all followers together. Below
+    /// this limit, the rate adapts to the commit latency.
     pub bytes_per_heartbeat: u64,
 }
 

@@ -9,8 +9,9 @@ use crate::node::{Position, SnapshotId};
 use crate::storage::snapshot_file::{SnapshotHeader, TERMS_MAX};
 
 impl SnapshotStore {
-    /// The same store, for writing a snapshot at `end`. `in_log` has the first entry of each term
-    /// in the log, and the existing snapshots know the terms that were compacted.
+    /// Returns a store that records the terms up to `end` in the snapshot that it writes. `in_log`
+    /// has the first entry of each term in the log. The compacted terms come from existing
+    /// snapshots.
     pub(crate) fn recording_terms(self, in_log: Vec<Position>, end: Position) -> Self {
         // An unreadable header only shortens the list.
         let stored = self.list().unwrap_or_default();
@@ -25,8 +26,9 @@ impl SnapshotStore {
         Self { terms, ..self }
     }
 
-    /// Whether the snapshot that is being received stems from a log without the entry `committed`.
-    /// This must precede the file's final name, because a start installs a file with such a name.
+    /// Whether the snapshot that is being received comes from a log without the entry `committed`.
+    /// This must be checked before the file gets its final name, because startup installs such
+    /// files.
     pub(crate) fn lacks_entry(&self, snapshot: SnapshotId, committed: Position) -> bool {
         let name = part_name(snapshot);
         let file = self.disk.open(&name).ok();
@@ -38,7 +40,7 @@ impl SnapshotStore {
             // The log of the snapshot ends before that entry.
             _ if snapshot.position.index < committed.index => false,
             Some(first) => first.term != committed.term,
-            // Terms never fall along a log.
+            // Terms never decrease along a log.
             None => terms.first().unwrap_or(&snapshot.position).term < committed.term,
         }
     }

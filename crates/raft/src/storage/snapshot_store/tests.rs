@@ -1,4 +1,4 @@
-//! What comes from another server counts only if it is what was offered, all of it.
+//! Tests that a received snapshot is accepted only if it is complete and matches the offer.
 
 use std::io::{Read, Write};
 use std::sync::Arc;
@@ -18,7 +18,7 @@ const OPTIONS: SnapshotOptions = SnapshotOptions {
     bytes_per_heartbeat: 1000,
 };
 
-/// A text, as of [`AT`].
+/// A state machine whose state is a text, with applied index [`AT`].
 #[derive(Debug, PartialEq, Eq)]
 struct Text(Vec<u8>);
 
@@ -58,7 +58,7 @@ fn store() -> (SimDisk, SnapshotStore) {
     (medium, store)
 }
 
-/// The file of a snapshot whose state is so many of one letter.
+/// The ID and the file of a snapshot whose state repeats one letter.
 fn snapshot_of(letter: u8) -> (SnapshotId, Vec<u8>) {
     let (medium, store) = store();
     let point = SnapshotPoint { position: AT, configuration: Configuration::default() };
@@ -82,7 +82,7 @@ fn a_snapshot_is_received_only_as_what_was_offered() {
     let ((id, offered), (other_id, other)) = (snapshot_of(b'a'), snapshot_of(b'b'));
     assert_eq!((id.position, id.bytes), (other_id.position, other_id.bytes));
     let differs = |at: &usize| offered[*at] != other[*at];
-    // Behind the header come the blocks, each with a checksum of its own and its number.
+    // The blocks follow the header. The checksum of each block covers its number.
     let block = OPTIONS.block_bytes as usize;
     let blocks = (0..offered.len()).filter(differs).find(|at| *at >= 512).unwrap() / block * block;
     let with_its = |part: std::ops::Range<usize>| {
