@@ -16,12 +16,16 @@ use crate::preallocate::{
     Reservation,
 };
 use crate::segment::{SEGMENT_HEADER_BYTES, SegmentHeader};
+use crate::sync::locked;
 use crate::wal::Wal;
 
 /// The space in the active segment that entries cannot use while there is no spare, so that votes
 /// can be recorded and prefixes dropped on a full disk. It is limited to a sixteenth of the
 /// segment.
 const CONTROL_RESERVE_BYTES: u64 = 64 * 1024;
+
+/// How often the pause before the retry of a removal doubles, starting from one call of `take_job`.
+const REMOVAL_DOUBLINGS_MAX: u32 = 6;
 
 /// The space for batches in an empty segment of `capacity` bytes.
 fn usable(capacity: u64) -> u64 {
@@ -117,13 +121,18 @@ impl Wal {
         Some(next)
     }
 
-    /// Whether all segments before `sequence` are obsolete, and no removal is queued or in flight.
-    /// A removal job that failed or was dropped also counts as finished.
+    /// Whether all segments before `sequence` are obsolete, and the files of all obsolete segments
+    /// have been removed.
     #[doc(hidden)]
     pub fn has_removed_before(&self, sequence: u64) -> bool {
         self.segments.oldest_sequence() >= Some(sequence)
             && self.garbage.is_empty()
-            && Arc::strong_count(&self.removals) == 1
+            && !self.is_removing()
+            && locked(&self.removals).is_empty()
+    }
+
+    fn is_removing(&self) -> bool {
+        Arc::strong_count(&self.removals) > 1
     }
 
     fn creatable_bytes(&self) -> u64 {
@@ -185,10 +194,9 @@ impl Wal {
         if self.spare.is_some() {
             return Ok(());
         }
-        // Obsolete segments are removed first, because the new segment may need their space.
-        let remove = self.new_remove(self.garbage.clone());
-        remove.run(Pace::AtOnce).map_err(AppendError::Successor)?;
-        self.garbage.clear();
+        // Obsolete segments are removed first, because the new segment may need their space. A
+        // failure must not stop the log, and a later job retries the segments that remain.
+        let _ = self.new_remove().run(Pace::AtOnce);
         let room = self.free_bytes();
         let (create, _) = self.new_create_segment(capacity);
         match create.run() {
@@ -229,9 +237,15 @@ impl Wal {
         self.lacks_space = false;
     }
 
-    fn new_remove(&self, sequences: Vec<u64>) -> RemoveSegments {
-        let (lock, turn) = (Arc::clone(&self.lock), Arc::clone(&self.removals));
-        RemoveSegments { disk: self.disk.clone(), lock, sequences, turn }
+    /// The removal of all obsolete segments, except those that a job in flight may be removing.
+    fn new_remove(&mut self) -> RemoveSegments {
+        let mut sequences = std::mem::take(&mut self.garbage);
+        locked(&self.removals).extend(&sequences);
+        if !self.is_removing() {
+            sequences = locked(&self.removals).iter().copied().collect();
+        }
+        let (lock, pending) = (Arc::clone(&self.lock), Arc::clone(&self.removals));
+        RemoveSegments { disk: self.disk.clone(), lock, sequences, pending }
     }
 
     fn new_create_segment(&mut self, capacity: u64) -> (CreateSegment, Reservation) {
@@ -259,6 +273,9 @@ impl Wal {
     /// [`finish_job`](Wal::finish_job). If jobs are never run, the log creates segments
     /// synchronously when it needs them.
     ///
+    /// A removal that failed or was dropped is offered again, after a pause that grows from 1 to 64
+    /// calls of this method.
+    ///
     /// The directory stays locked until the job is run or dropped, even if the log is dropped
     /// first.
     pub fn take_job(&mut self) -> Option<Job> {
@@ -271,18 +288,25 @@ impl Wal {
             return Some(create);
         }
         // Only one removal is in flight at a time, so that jobs do not accumulate on a slow disk.
-        if self.garbage.is_empty() || Arc::strong_count(&self.removals) > 1 {
+        if self.is_removing() {
             return None;
         }
-        let sequences = std::mem::take(&mut self.garbage);
-        Some(Job::remove(self.new_remove(sequences)))
+        let is_retry = !locked(&self.removals).is_empty();
+        if self.garbage.is_empty() && (!is_retry || self.removal_pause > 0) {
+            self.removal_pause = self.removal_pause.saturating_sub(1);
+            return None;
+        }
+        self.removal_retries = if is_retry { self.removal_retries.saturating_add(1) } else { 0 };
+        self.removal_pause = 1 << self.removal_retries.min(REMOVAL_DOUBLINGS_MAX);
+        Some(Job::remove(self.new_remove()))
     }
 
-    /// Whether [`take_job`](Wal::take_job) may return a job.
+    /// Whether [`take_job`](Wal::take_job) may return a job. The retry of a removal does not count,
+    /// because an idle committer would otherwise repeat a failing one in a busy loop.
     pub(crate) fn has_job(&self) -> bool {
         let is_creating = self.reserved.as_ref().is_some_and(Reservation::is_shared);
         let needs_spare = self.spare.is_none() && !is_creating && !self.is_creation_paused;
-        needs_spare || (!self.garbage.is_empty() && Arc::strong_count(&self.removals) == 1)
+        needs_spare || (!self.garbage.is_empty() && !self.is_removing())
     }
 
     fn take_create_job(&mut self) -> Option<Job> {

@@ -514,8 +514,8 @@ fn run_jobs(shared: &Shared, orders: &Receiver<Job>) {
         let done = job.run();
         let mut state = shared.lock();
         // The result can be ignored. If the job poisoned the log, `act` wakes the waiters. After
-        // any other failure, the log creates the segment on demand, or removes the obsolete files
-        // after it is reopened.
+        // any other failure, the log creates the segment on demand, or retries the removal after
+        // later commits.
         if shared.act(&mut state, |wal| wal.finish_job(done)).is_none() {
             return;
         }

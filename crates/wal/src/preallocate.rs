@@ -16,6 +16,7 @@
 //! files never compete for a name. If the name exists nevertheless, the rename fails instead of
 //! replacing a file that may be in use.
 
+use std::collections::BTreeSet;
 use std::io;
 use std::sync::{Arc, Mutex, MutexGuard};
 
@@ -253,8 +254,9 @@ pub(crate) struct RemoveSegments {
     /// would then remove a live segment.
     pub(crate) lock: Arc<Lock>,
     pub(crate) sequences: Vec<u64>,
-    /// A clone of `Wal::removals`, which marks this removal as in flight until it is dropped.
-    pub(crate) turn: Arc<()>,
+    /// A clone of `Wal::removals`, which marks this removal as in flight until it is dropped. A
+    /// segment stays in this set until its file is removed.
+    pub(crate) pending: Arc<Mutex<BTreeSet<u64>>>,
 }
 
 /// How quickly the space of removed segments is freed.
@@ -267,7 +269,9 @@ pub(crate) enum Pace {
 }
 
 impl RemoveSegments {
+    /// Tries to remove every segment, and returns the first failure.
     pub(crate) fn run(self, pace: Pace) -> Result<(), Failure> {
+        let mut result = Ok(());
         for sequence in self.sequences {
             let name = segment_name(sequence);
             let removed = match pace {
@@ -276,12 +280,14 @@ impl RemoveSegments {
             };
             match removed {
                 Err(error) if error.kind() != io::ErrorKind::NotFound => {
-                    return Err(Failure::new("remove", self.disk.path(&name), error));
+                    result = result.and(Err(Failure::new("remove", self.disk.path(&name), error)));
                 }
-                _ => {}
+                _ => {
+                    locked(&self.pending).remove(&sequence);
+                }
             }
         }
-        drop((self.lock, self.turn));
-        Ok(())
+        drop((self.lock, self.pending));
+        result
     }
 }

@@ -3,7 +3,7 @@
 //! Its other methods are in `append` (staging), `commit` (writing), `capacity` (disk space),
 //! `reader` (reading) and `open` (crash recovery).
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::io;
 use std::ops::RangeInclusive;
 use std::sync::{Arc, Mutex, OnceLock};
@@ -58,8 +58,13 @@ pub struct Wal {
     pub(crate) lacks_space: bool,
     /// The sequence numbers of obsolete segments, which a job will remove.
     pub(crate) garbage: Vec<u64>,
-    /// Every removal job holds a clone, so the reference count shows whether one is in flight.
-    pub(crate) removals: Arc<()>,
+    /// The obsolete segments that were passed to a removal and are not removed yet. Every removal
+    /// job holds a clone, so the reference count shows whether one is in flight.
+    pub(crate) removals: Arc<Mutex<BTreeSet<u64>>>,
+    /// The number of consecutive removal jobs that retried the segments of an earlier one.
+    pub(crate) removal_retries: u32,
+    /// The number of calls of `take_job` to skip before a removal is retried.
+    pub(crate) removal_pause: u32,
     /// Segments that were sealed without a sync. It is empty unless syncing is disabled.
     pub(crate) unsynced: Vec<(Arc<dyn File>, Arc<str>)>,
 
@@ -198,6 +203,8 @@ impl Wal {
             lacks_space: false,
             garbage: Vec::new(),
             removals: Arc::default(),
+            removal_retries: 0,
+            removal_pause: 0,
             unsynced: Vec::new(),
             start: boundary.start,
             last: boundary.last,

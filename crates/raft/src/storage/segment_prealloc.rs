@@ -144,7 +144,7 @@ impl LogStore {
 
     /// Applies the result of a job. A failed job, for example one without file descriptors, leaves
     /// the log intact. Segment creation is retried, and the free space shrinks until it succeeds.
-    /// Segments that could not be removed are removed when the log is next opened.
+    /// Segments that could not be removed stay pending, and the WAL retries them with backoff.
     pub(super) fn finish_job(&mut self, done: wal::JobDone) -> Result<(), LogError> {
         match self.wal.finish_job(done) {
             Err(wal::WalError::Job(_)) => Ok(()),

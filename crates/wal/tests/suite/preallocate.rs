@@ -6,7 +6,7 @@ use std::sync::Arc;
 use wal::sim_disk::{Fate, Fault, OperationKind, SimDisk};
 use wal::{Append, AppendError, Disk, Entry, OpenChecks, OpenError, RealDisk, Wal};
 
-use crate::bounded::append_until_refused;
+use crate::bounded::{append_until_refused, attempts, run_jobs};
 use crate::harness::options;
 
 fn entry(index: u64) -> Append {
@@ -189,5 +189,64 @@ fn a_successor_that_cannot_be_made_costs_nothing_and_may_be_tried_again() {
         drop(wal);
         medium.crash_with(|_| Fate::Lose);
         assert_eq!(open(&medium).last().index, index - 1, "{kind:?}");
+    }
+}
+
+/// A log in its third segment, whose first two segments are obsolete but not removed yet.
+fn with_obsolete_segments() -> (SimDisk, Wal) {
+    let (medium, mut wal) = new_log();
+    while wal.segment_count() < 3 {
+        let next = wal.last().index + 1;
+        put(&mut wal, next);
+    }
+    run_jobs(&mut wal);
+    let _ = wal.drop_prefix(wal.last().index).unwrap();
+    let _ = wal.commit().unwrap();
+    (medium, wal)
+}
+
+fn has_segment(medium: &SimDisk, sequence: u64) -> bool {
+    medium.files().contains(&format!("{sequence:016x}.wal"))
+}
+
+#[test]
+fn a_segment_stays_pending_until_a_retry_removes_it() {
+    for is_dropped in [false, true] {
+        let (medium, mut wal) = with_obsolete_segments();
+        let job = wal.take_job().unwrap();
+        if is_dropped {
+            drop(job);
+        } else {
+            medium.inject(0, Some(OperationKind::Remove), Fault::EIO);
+            assert!(wal.finish_job(job.run()).is_err());
+        }
+        assert!(has_segment(&medium, 1) && !wal.has_removed_before(3));
+        assert_eq!(has_segment(&medium, 2), is_dropped, "a failure does not skip other segments");
+        assert!(wal.take_job().is_none(), "the retry is delayed");
+        run_jobs(&mut wal);
+        assert!(wal.has_removed_before(3));
+        assert!(!has_segment(&medium, 1) && !has_segment(&medium, 2));
+    }
+}
+
+#[test]
+fn a_removal_that_keeps_failing_backs_off_and_does_not_stop_the_log() {
+    for runs_jobs in [false, true] {
+        let (medium, mut wal) = with_obsolete_segments();
+        (0..1000).for_each(|after| medium.inject(after, Some(OperationKind::Remove), Fault::EIO));
+        for index in (wal.last().index + 1..).take(200) {
+            put(&mut wal, index);
+            for _ in attempts().take_while(|_| runs_jobs) {
+                let Some(job) = wal.take_job() else { break };
+                let makes_segment = job.makes_segment();
+                assert_eq!(wal.finish_job(job.run()).is_ok(), makes_segment);
+            }
+        }
+        let failures = medium.struck(Fault::EIO);
+        assert!((4..100).contains(&failures), "{failures} removals failed");
+        assert!(!wal.has_removed_before(3));
+        medium.clear_faults();
+        (0..100).for_each(|_| run_jobs(&mut wal));
+        assert!(wal.has_removed_before(3) && !has_segment(&medium, 1));
     }
 }
