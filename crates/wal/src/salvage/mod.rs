@@ -11,7 +11,7 @@
 //! - **Normally it keeps the older side.** It discards everything from the first corrupt location
 //!   on, including intact batches and segments. Their entries would follow a gap, and the lost
 //!   records may have included truncations or metadata on which they depend.
-//! - **If the oldest segment file is missing or unusable as a whole, it keeps the newer side,**
+//! - **If the oldest needed segment is missing or unusable as a whole, it keeps the newer side,**
 //!   because no older side exists. The log then starts at the oldest segment from which consecutive
 //!   segments with intact links lead to the newest one. All earlier entries are dropped like a
 //!   compacted prefix.

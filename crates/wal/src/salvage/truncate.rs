@@ -5,9 +5,9 @@
 //!
 //! 1. **A segment file is too short.** It is padded with zeros to its original length, so that its
 //!    remaining batches become readable. The next round handles the missing ones. This rule is
-//!    skipped for the oldest file if a later segment has an intact link: only one side of the gap
-//!    can be kept, and the newer side has the log's latest entries and metadata.
-//! 2. **The oldest segment file is missing, or its length, header or link is invalid.** Nothing
+//!    skipped for the oldest needed segment if a later one has an intact link: only one side of the
+//!    gap can be kept, and the newer side has the log's latest entries and metadata.
+//! 2. **The oldest needed segment is missing, or its length, header or link is invalid.** Nothing
 //!    precedes the damage, so the segment is removed and a prefix record advances the start of the
 //!    log past it.
 //! 3. **A later segment is missing or invalid in the same way.** It is removed with all segments
@@ -95,10 +95,12 @@ impl Truncator {
         reader: &mut CheckedReader,
     ) -> Result<Progress, OpenError> {
         let existing = sequences(&*self.disk)?;
-        let is_oldest = !existing.iter().any(|older| *older < sequence);
+        let heads = self.inventory(reader)?.heads;
+        // Older files may be obsolete segments whose removal was interrupted.
+        let is_oldest = !existing.iter().any(|older| *older < sequence)
+            || first_needed(&heads, reader) == Some(sequence);
         // Padding the oldest segment would lead to rule 4, which discards all later segments. If
         // any of them is in use, rule 2 applies instead and keeps the more recent data.
-        let heads = self.inventory(reader)?.heads;
         let mut newer = heads.iter().filter(|head| head.source.sequence > sequence);
         let should_pad = !is_oldest || newer.all(|head| head.link.is_none());
         if damage == Damage::Length && should_pad && self.pad_to_capacity(sequence)? {
@@ -240,6 +242,13 @@ impl Truncator {
             .map_err(|error| Failure::new("make", self.disk.path(&name), error))?;
         Ok(())
     }
+}
+
+/// The oldest segment that the log needs, according to the newest segment with an intact link.
+fn first_needed(heads: &[Head], reader: &mut CheckedReader) -> Option<u64> {
+    let newest = heads.iter().rfind(|head| head.link.is_some())?;
+    let scanned = scan(&newest.source, reader, Begin::Link, None, Depth::Directories).ok()?;
+    Some(scanned.log_state.boundary.first_sequence)
 }
 
 /// Finds the consecutive segments with intact links at the end of `heads`. Returns the sequence

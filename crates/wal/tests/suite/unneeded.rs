@@ -1,7 +1,7 @@
 //! Segments that the log has no use for: which may be removed, and in what order.
 
 use wal::sim_disk::{Fault, SimDisk};
-use wal::{Append, LogId, OpenChecks, OpenError, Options, Position, Wal};
+use wal::{Append, Inspector, LogId, OpenChecks, OpenError, Options, Position, Wal};
 
 use crate::bounded::attempts;
 use crate::harness::{Model, observe, options};
@@ -88,5 +88,40 @@ fn a_segment_of_another_log_is_named_and_takes_nothing_along() {
         let opened = sample.open(&medium, OpenChecks::default()).map(|(_, recovery)| recovery);
         assert!(matches!(opened, Err(OpenError::OtherLog { .. })), "{own}: {opened:?}");
         assert_eq!(medium.files(), before, "{own}: something was removed");
+    }
+}
+
+#[test]
+fn a_leftover_obsolete_segment_does_not_change_what_a_salvage_keeps() {
+    let (first, second) = ("0000000000000001.wal", "0000000000000002.wal");
+    let base = SimDisk::new();
+    let mut wal = Wal::create(base.disk(), options(SEGMENT_BYTES)).unwrap();
+    let mut first_of_second = 0;
+    while wal.segment_count() < 4 {
+        if wal.segment_count() == 1 {
+            first_of_second = wal.last().index + 1;
+        }
+        let _ = wal.stage(append(vec![entry(wal.last().index + 1, 1, 900)])).unwrap();
+        let _ = wal.commit().unwrap();
+    }
+    let _ = wal.drop_prefix(first_of_second).unwrap();
+    let _ = wal.commit().unwrap();
+    let last = wal.last();
+    drop(wal);
+    let harms: [&dyn Fn(&SimDisk) -> bool; 4] = [
+        &|medium| medium.corrupt(second, |contents| contents[20] ^= 1),
+        &|medium| medium.corrupt(second, |contents| contents[..1000].fill(1)),
+        &|medium| medium.corrupt(second, |contents| contents.truncate(1500)),
+        &|medium| medium.destroy(second),
+    ];
+    for (number, harm) in harms.into_iter().enumerate() {
+        let [with, without] = [true, false].map(|has_leftover| {
+            let medium = base.fork();
+            assert!(harm(&medium) && (has_leftover || medium.destroy(first)));
+            Inspector::open(medium.disk()).unwrap().salvage().unwrap();
+            observe(&open(&medium, SEGMENT_BYTES).unwrap().0)
+        });
+        assert_eq!((with.start, with.last()), (without.start, last), "harm {number}");
+        assert!(with == without, "harm {number}");
     }
 }
