@@ -17,6 +17,8 @@ pub(crate) struct SegmentState {
     /// The first index of the entries in this segment, which supersede those of earlier segments
     /// from that index on.
     pub(crate) low: u64,
+    /// The position before `low`: the last one in the link, or the lowest that a truncation kept.
+    pub(crate) before_low: Position,
     pub(crate) runs: TermRuns,
 }
 
@@ -24,7 +26,7 @@ impl SegmentState {
     /// The state at the start of a segment, given the boundary in its link.
     pub(crate) fn begin(boundary: Boundary) -> SegmentState {
         let low = boundary.last.index.saturating_add(1);
-        SegmentState { boundary, low, runs: TermRuns::default() }
+        SegmentState { boundary, low, before_low: boundary.last, runs: TermRuns::default() }
     }
 
     /// Applies an entry and returns its position, or `None` if the term decreases or the index
@@ -73,7 +75,9 @@ impl SegmentState {
         if self.runs.term(keep.index).is_some_and(|term| term != keep.term) {
             return None;
         }
-        self.low = self.low.min(keep.index.checked_add(1)?);
+        if keep.index < self.low {
+            (self.low, self.before_low) = (keep.index.checked_add(1)?, keep);
+        }
         Some(())
     }
 

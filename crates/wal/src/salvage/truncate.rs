@@ -165,12 +165,13 @@ impl Truncator {
             self.create_empty_segment(next, reader)?;
             return Ok(Progress::Made);
         }
-        let Some((first, before)) = oldest_consecutive(used) else { return Ok(Progress::Nothing) };
+        let Some((first, before)) = oldest_consecutive(used, reader) else {
+            return Ok(Progress::Nothing);
+        };
         let boundary = scanned.log_state.boundary;
-        // A truncation may have moved the end of the log below the position in the link, and the
-        // start must not exceed the end.
-        let start = if before.index < boundary.last.index { before } else { boundary.last };
-        if boundary.first_sequence >= first || start.index < boundary.start.index {
+        // Entries that the log has already dropped stay dropped.
+        let start = if before.index > boundary.start.index { before } else { boundary.start };
+        if boundary.first_sequence >= first || start.index > boundary.last.index {
             return Ok(Progress::Nothing);
         }
         let log_id = inventory.log_id;
@@ -252,13 +253,19 @@ fn first_needed(heads: &[Head], reader: &mut CheckedReader) -> Option<u64> {
 }
 
 /// Finds the consecutive segments with intact links at the end of `heads`. Returns the sequence
-/// number of the oldest one, and the position of the last entry before it.
-fn oldest_consecutive(heads: &[Head]) -> Option<(u64, Position)> {
-    let mut oldest = None;
+/// number of the oldest one, and the position before the first entry that they contain. That is
+/// below the position in the oldest link if one of them has truncated the log further.
+fn oldest_consecutive(heads: &[Head], reader: &mut CheckedReader) -> Option<(u64, Position)> {
+    let mut oldest: Option<(u64, Position)> = None;
     let mut expected = heads.last()?.source.sequence;
     for head in heads.iter().rev() {
-        let Some(link) = head.link.filter(|_| head.source.sequence == expected) else { break };
-        oldest = Some((expected, link.link.boundary.last));
+        if head.link.is_none() || head.source.sequence != expected {
+            break;
+        }
+        let scanned = scan(&head.source, reader, Begin::Link, None, Depth::Directories).ok()?;
+        let own = scanned.log_state.before_low;
+        let later = oldest.map(|(_, later)| later).filter(|later| later.index <= own.index);
+        oldest = Some((expected, later.unwrap_or(own)));
         expected = expected.saturating_sub(1);
     }
     oldest

@@ -275,3 +275,34 @@ fn a_log_without_its_first_segment_is_salvaged_although_its_last_payload_is_torn
     assert_eq!(found.last, sample.before_last.last());
     check_what_is_left(&sample, medium, &found, "a torn payload");
 }
+
+#[test]
+fn a_log_without_its_first_segment_starts_where_a_later_segment_truncated_it() {
+    // The truncation is in the second or third segment, which may or may not be the newest.
+    for (truncating, segments) in [(2, 2), (2, 3), (3, 3), (3, 4)] {
+        let medium = SimDisk::new();
+        let mut wal = Wal::create(medium.disk(), options(SEGMENT_BYTES)).unwrap();
+        let fill = |wal: &mut Wal, term, segments| {
+            while wal.segment_count() < segments {
+                let _ = wal.stage(append(vec![entry(wal.last().index + 1, term, 300)])).unwrap();
+                let _ = wal.commit().unwrap();
+            }
+        };
+        fill(&mut wal, 1, truncating);
+        let entries = (6..=20).map(|index| entry(index, 2, 30)).collect();
+        let _ = wal.stage(Append { truncate_after: Some(5), ..append(entries) }).unwrap();
+        let _ = wal.commit().unwrap();
+        fill(&mut wal, 2, segments);
+        let mut expected = observe(&wal);
+        drop(wal);
+        expected.start = Position::new(5, 1);
+        expected.entries.retain(|index, _| *index > 5);
+
+        assert!(medium.destroy("0000000000000001.wal"));
+        let plan = Inspector::open(medium.disk()).unwrap().plan_salvage().unwrap().unwrap();
+        assert_eq!((plan.start, plan.given_up), (expected.start, Vec::new()));
+        salvage(&medium).unwrap();
+        let opened = Wal::open(medium.disk(), options(SEGMENT_BYTES), OpenChecks::default());
+        assert!(observe(&opened.unwrap().0) == expected, "segment {truncating} of {segments}");
+    }
+}
