@@ -24,7 +24,8 @@
 //! The log does not open while `SALVAGE` exists, so it never sees a mix of old and new files. Steps
 //! 3 to 5 are idempotent, because the directory listing shows which renames remain: an old file is
 //! set aside only if its `*.lost.N` name does not exist yet, and a new file is moved only if it
-//! still has its temporary name. This assumes that no other program removes these files.
+//! still has its temporary name. If another program has removed one of these files, the listing can
+//! be [ambiguous](Exchange::is_ambiguous), and the exchange must be undone instead of finished.
 
 use std::io;
 
@@ -185,12 +186,26 @@ impl Exchange {
         is_old && names.contains(from) && !names.contains(to)
     }
 
+    /// Whether a file under a segment name may be either the old one or its replacement, because
+    /// neither the temporary name nor the `*.lost.N` name exists.
+    pub(crate) fn is_ambiguous(&self, disk: &dyn Disk) -> Result<bool, Failure> {
+        let names = names(disk)?;
+        let mut moved = self.put.iter().filter(|(prepared, _)| !names.contains(prepared));
+        Ok(moved.any(|(_, name)| self.may_be_old(name, &names)))
+    }
+
+    /// Whether `name` has an old file that the listing does not show as set aside.
+    fn may_be_old(&self, name: &str, names: &[String]) -> bool {
+        self.aside.iter().any(|(from, to)| from == name && !names.contains(to))
+    }
+
     /// Reverses the renames, and removes the list. A crash leaves the exchange committed and at an
     /// earlier step, from which it can be finished or undone again.
     pub(crate) fn undo(&self, disk: &dyn Disk) -> Result<(), Failure> {
         let names = names(disk)?;
         for (prepared, name) in &self.put {
-            if !names.contains(prepared) && names.contains(name) {
+            // An old file must never get a temporary name, under which it would be deleted.
+            if !names.contains(prepared) && names.contains(name) && !self.may_be_old(name, &names) {
                 rename(disk, name, prepared)?;
             }
         }

@@ -42,8 +42,8 @@
 //! A salvage never modifies or deletes an existing segment, so all discarded bytes remain in the
 //! `*.lost.N` files. Step 4 is the commit point. A crash before it leaves the original log and some
 //! temporary files. After it, the log does not open until another salvage has completed step 5. If
-//! a new file has become corrupt by then, that salvage restores the original names and starts again
-//! from step 1.
+//! a new file is corrupt or missing by then, that salvage restores the original names and starts
+//! again from step 1.
 
 mod overlay;
 mod report;
@@ -206,8 +206,11 @@ impl Inspector {
     }
 
     /// Examines, on an overlay, the log that completing `exchange` would produce. Returns `None` if
-    /// that log is corrupt, which means that a prepared file is damaged.
+    /// a prepared file is damaged or may have been deleted.
     fn after(&self, exchange: &Exchange) -> Result<Option<Examined>, OpenError> {
+        if exchange.is_ambiguous(&*self.disk)? {
+            return Ok(None);
+        }
         let disk = self.overlay(Arc::clone(&self.disk))?;
         exchange.finish(&*disk)?;
         match examine(&*disk, OpenChecks::default(), &mut CheckedReader::default()) {
@@ -231,8 +234,8 @@ impl Inspector {
                 approve(ends)?;
                 return self.finish_exchange(&exchange, ends);
             }
-            // A prepared file is corrupt. The original segments still exist, so the salvage can
-            // start again from them.
+            // A prepared file is corrupt or missing. The original segments still exist, so the
+            // salvage can start again from them.
             exchange.undo(&*self.disk)?;
         }
         match examine(&*self.disk, self.check(), &mut CheckedReader::default()) {

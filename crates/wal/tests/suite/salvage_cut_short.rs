@@ -12,7 +12,7 @@ use wal::{
 use crate::bounded::attempts;
 use crate::counts::tell;
 use crate::harness::{Harness, Model, Random, for_seeds, observe, options};
-use crate::sample::{SEGMENT_BYTES, Sample, append, entry};
+use crate::sample::{SEGMENT_BYTES, Sample, append, entry, log_end};
 
 /// Every file with its contents.
 type Files = Vec<(String, Vec<u8>)>;
@@ -481,4 +481,40 @@ fn a_list_of_files_of_which_one_copy_rotted_is_followed_and_one_that_rotted_whol
     let before = files_of(&medium);
     assert!(matches!(salvage(&medium), Err(OpenError::Io(_))));
     assert!(files_of(&medium) == before);
+}
+
+#[test]
+fn a_salvage_whose_temporary_files_were_deleted_keeps_the_original_segments() {
+    let sample = Sample::new();
+    let mut logs = damaged_logs(&sample);
+    // Without the later segments, this damage looks like a torn tail.
+    let medium = sample.medium.fork();
+    let files = medium.files();
+    let end = log_end(&medium, &files[1]) as usize;
+    medium.corrupt(&files[1], |contents| contents[end - 400..end].fill(0x5a));
+    logs.push(Damaged { story: "the end of a sealed segment is corrupt".to_owned(), medium });
+    for damaged in logs {
+        let Some(whole) = uninterrupted(&sample, &damaged) else { continue };
+        for at in (0..whole.operations).rev() {
+            let medium = damaged.medium.fork();
+            let inspector = Inspector::open(medium.disk()).unwrap();
+            medium.inject(at, None, Fault::PowerOff);
+            assert!(inspector.salvage().is_err());
+            drop(inspector);
+            medium.crash_with(|_| Fate::Keep);
+            if !is_under_way(&medium) {
+                match count_aside(&files_of(&medium)) {
+                    0 if at + 3 < whole.operations => break,
+                    _ => continue,
+                }
+            }
+            let deleted = medium.files().into_iter().filter(|file| file.ends_with(".tmp"));
+            deleted.for_each(|file| assert!(medium.destroy(&file)));
+            let story = format!("{}, interrupted at operation {at}", damaged.story);
+            let again = salvage(&medium).unwrap_or_else(|error| panic!("{story}: {error}"));
+            assert_eq!((again.start, again.last), whole.ends, "{story}");
+            sample.open(&medium, OpenChecks::default()).unwrap();
+            assert_all_is_kept(&files_of(&damaged.medium), &files_of(&medium), &story);
+        }
+    }
 }
