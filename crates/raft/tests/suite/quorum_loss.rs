@@ -523,3 +523,34 @@ fn a_recovery_that_was_marked_and_interrupted_is_forgotten_by_the_next_start() {
     }
     assert!(marked > 0, "no cut came between the mark and what it is for");
 }
+
+#[test]
+fn a_recovery_removes_the_marker_of_an_interrupted_one_before_its_files() {
+    let disk = survivor();
+    let interrupted = (0..1000).find_map(|after| {
+        let cut = disk.fork();
+        let prepared = prepare(&cut, &demo(), 2000).expect("it is whole");
+        cut.inject(after, None, Fault::PowerOff);
+        prepared.carry_out().expect_err("the power is off");
+        cut.crash_with(|_| wal::sim_disk::Fate::Lose);
+        cut.contents("identity.before-1").is_some().then_some(cut)
+    });
+    let interrupted = interrupted.expect("the marker is durable before the identity");
+    let endless = RecoveryOptions { address: Some("x".repeat(300)), ..demo() };
+    for after in 0.. {
+        assert!(after < 1000, "the recovery never ends");
+        let cut = interrupted.fork();
+        let struck = cut.struck(Fault::PowerOff);
+        cut.inject(after, None, Fault::PowerOff);
+        prepare(&cut, &endless, 3000).expect_err("the address is too long");
+        let has_ended = cut.struck(Fault::PowerOff) == struck;
+        cut.crash(after);
+        assert!(cut.destroy("identity"));
+        let wanted = RecoveryOptions { id: Some(id("s1")), ..demo() };
+        let kept = prepare(&cut, &wanted, 4000).map(|prepared| prepared.report().kept.index);
+        assert!(matches!(kept, Ok(Index(4))), "power cut at operation {after}: {kept:?}");
+        if has_ended {
+            break;
+        }
+    }
+}

@@ -27,8 +27,8 @@
 //! # Crash safety
 //!
 //! Each step is durable before the next begins. After a crash before the rename, the identity still
-//! selects the old data, and the next attempt clears `recovered-N/`. After the rename, it selects
-//! the complete new cluster.
+//! selects the old data, and the next attempt removes the marker and then clears `recovered-N/`.
+//! After the rename, it selects the complete new cluster.
 //!
 //! If the identity is lost, it is unknown which recovery was committed, so nothing is deleted. The
 //! latest recovery with a marker is used as the source, and the result gets an unused number.
@@ -184,6 +184,7 @@ impl QuorumLossRecovery {
         check_no_unfinished_restore(disk.as_ref()).map_err(QuorumLossError::from)?;
         let old = OldServer::find(&disk, wanted)?;
         super::quarantine::check_not_quarantined(old.active_dir.as_ref())?;
+        remove_marker(disk.as_ref(), old.recovery).map_err(QuorumLossError::from)?;
         let (target, scratch) =
             RecoveryTarget::open(&disk, old.recovery).map_err(QuorumLossError::from)?;
         let source = RecoverySource {
@@ -233,13 +234,24 @@ impl QuorumLossRecovery {
     }
 }
 
+/// Durably removes the marker that an interrupted attempt at this recovery may have left. This must
+/// precede clearing its directory, which the marker would select if the identity is lost later.
+fn remove_marker(disk: &dyn Disk, recovery: u32) -> Result<(), DataDirError> {
+    let marker = replaced_identity(recovery);
+    let remove = || -> io::Result<()> {
+        if disk.list()?.contains(&marker) {
+            disk.remove(&marker)?;
+        }
+        // An earlier attempt may have removed the marker and crashed before its sync.
+        disk.sync()
+    };
+    remove().map_err(|source| DataDirError::Io { path: disk.path(&marker), source })
+}
+
 /// Durably writes the marker of a recovery that is about to be committed. The marker contains a
 /// copy of the old identity file, if that is readable.
 fn mark_recovery(disk: &dyn Disk, recovery: u32) -> io::Result<()> {
     let copy = replaced_identity(recovery);
-    if disk.list()?.contains(&copy) {
-        disk.remove(&copy)?;
-    }
     let mut bytes = Vec::new();
     if IdentityFile::exists(disk)? {
         let old = disk.open(NAME)?;
