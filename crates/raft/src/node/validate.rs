@@ -76,7 +76,10 @@ fn check_envelope(envelope: &Envelope, me: Member) -> Result<(), &'static str> {
             ((*commit).max(previous.index), &[previous.term])
         }
         Message::AppendAccepted { matched } => (*matched, &[]),
-        Message::AppendAcceptedInPart { matched, verified } => ((*matched).max(*verified), &[]),
+        Message::AppendAcceptedInPart { matched, verified } if matched > verified => {
+            return Err("its matched index is higher than its verified index");
+        }
+        Message::AppendAcceptedInPart { verified, .. } => (*verified, &[]),
         Message::RepairRequest { positions } => (highest_of(positions), &[]),
         Message::RepairResponse { compacted, .. } => (*compacted, &[]),
         Message::AppendRejected { previous, hint } => ((*previous).max(hint.index), &[hint.term]),

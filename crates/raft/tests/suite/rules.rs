@@ -434,3 +434,15 @@ fn proposals_beyond_what_is_remembered_are_unknown_at_once() {
     one.hear(3, 9, append(at(2, 2), &[9], 3));
     assert_eq!(one.ended, [ended(first, first + 8191, ProposalOutcome::Superseded)]);
 }
+
+#[test]
+fn an_acknowledgement_of_more_than_was_verified_is_ignored() {
+    let mut one = SingleNode::with_log(&[1]);
+    one.lead();
+    one.hear(2, 2, Message::AppendAcceptedInPart { matched: Index(2), verified: Index(1) });
+    assert_eq!(one.node.commit(), Index(0));
+    one.node.propose(vec![Payload::new("x")]).expect("it leads");
+    one.carry_out();
+    one.hear(2, 2, Message::AppendAcceptedInPart { matched: Index(2), verified: Index(3) });
+    assert_eq!(one.node.commit(), Index(2));
+}
