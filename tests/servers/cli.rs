@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::{Value, json};
-use verify::cluster::{Cluster, clean_command, expect_refusal, run, terminal};
+use verify::cluster::{Cluster, Run, clean_command, expect_refusal, run, terminal};
 
 const KVCTL: &str = env!("CARGO_BIN_EXE_kvctl-under-test");
 const LIMIT: Duration = Duration::from_secs(20);
@@ -304,17 +304,20 @@ fn the_log_is_told_in_words() {
     let cluster = Cluster::started(KVCTL, 1);
     cluster.kvctl(&["set", "ana", "4"]).expect_code(0);
     cluster.kvctl(&["del", "ana"]).expect_code(0);
-    let log = cluster.kvctl(&["log", "s1"]).expect_code(0).stdout;
-    let last: Vec<&str> = log.lines().rev().take(2).collect();
-    let words = |line: &str| line.splitn(3, "  ").nth(2).unwrap().to_owned();
-    assert_eq!(words(last[1]), "set ana 4");
-    assert!(words(last[0]).contains("ana"), "{log}");
+    // The leader may add an entry of its own at any time, such as the mark of a minute.
+    let of_the_key = |run: Run| {
+        let log = run.expect_code(0).stdout;
+        Vec::from_iter(log.lines().filter(|line| line.contains("ana")).map(str::to_owned))
+    };
+    let log = of_the_key(cluster.kvctl(&["log", "s1"]));
+    assert_eq!(log.len(), 2, "{log:?}");
+    assert_eq!(log[0].splitn(3, "  ").nth(2), Some("set ana 4"));
     let json = cluster.kvctl(&["log", "s1", "--from", "2", "--limit", "1", "-o", "json"]).json();
     assert_eq!(json["entries"].as_array().unwrap().len(), 1);
     assert_eq!(json["entries"][0]["index"], 2);
     let at = cluster.server("s1").address();
-    assert_eq!(cluster.kvctl_at(at, &["log"]).expect_code(0).stdout, log, "no id, no file");
-    assert_eq!(cluster.kvctl_at(at, &["log", "s1"]).expect_code(0).stdout, log);
+    assert_eq!(of_the_key(cluster.kvctl_at(at, &["log"])), log, "no id, no file");
+    assert_eq!(of_the_key(cluster.kvctl_at(at, &["log", "s1"])), log);
     cluster.kvctl(&["log", "s9"]).expect_code(2);
 }
 
