@@ -161,6 +161,9 @@ def the_cas_of_the_system_include_directories():
     self_signed_certificate()
     for env in [{"SSL_CERT_DIR": "none:cas"}, {"SSL_CERT_DIR": "cas", "SSL_CERT_FILE": "ca.crt"}]:
         assert reaches({**endpoint, **env}) is True, env
+    for encoding in ["utf-8-sig", "utf-16"]:
+        Path("windows.pem").write_text(Path("cas/store.pem").read_text(), encoding, newline="\r\n")
+        assert reaches({**endpoint, "SSL_CERT_FILE": "windows.pem"}) is True, encoding
     assert "name its CA" in reaches({**endpoint, "SSL_CERT_FILE": "ca.crt"})
     assert "read from none" in reaches({**endpoint, "SSL_CERT_FILE": "none"})
     # A directory without a bundle takes the place of the system's, only for this command.

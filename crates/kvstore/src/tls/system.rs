@@ -10,6 +10,7 @@ use rustls_native_certs::load_certs_from_paths;
 use x509_parser::parse_x509_certificate;
 
 use super::{FileError, PemFile};
+use crate::config::SYSTEM_CA;
 
 /// Where Linux distributions and macOS keep their bundle. Only the first that exists is read.
 const BUNDLES: [&str; 6] = [
@@ -56,8 +57,12 @@ impl PemFile {
 
 fn load(bundle: Option<&Path>, directories: &[PathBuf]) -> Result<PemFile, FileError> {
     let found = directories.iter().map(|directory| load_certs_from_paths(None, Some(directory)));
-    let found = found.chain([load_certs_from_paths(bundle, None)]);
-    let mut certificates = Vec::from_iter(found.flat_map(|it| it.certs).map(|it| it.to_vec()));
+    let found = found.chain([load_certs_from_paths(bundle, None)]).flat_map(|it| it.certs);
+    // Only kvctl's own reader decodes a file with a byte order mark.
+    let file = bundle.filter(|path| path.as_os_str() != SYSTEM_CA);
+    let decoded = file.and_then(|path| PemFile::read(path).ok()?.certificates().ok());
+    let found = found.chain(decoded.into_iter().flatten());
+    let mut certificates = Vec::from_iter(found.map(|der| der.to_vec()));
     certificates.sort();
     certificates.dedup();
     certificates.retain(|der| parse_x509_certificate(der).is_ok_and(|it| it.0.is_empty()));
