@@ -13,7 +13,7 @@ const KVCTL: &str = env!("CARGO_BIN_EXE_kvctl-under-test");
 const LIMIT: Duration = Duration::from_secs(20);
 
 /// Runs `kvctl` with no cluster in sight.
-fn alone(arguments: &[&str]) -> verify::cluster::Run {
+fn alone(arguments: &[&str]) -> Run {
     let directory = tempfile::tempdir().unwrap();
     let mut command = clean_command(KVCTL);
     command.current_dir(directory.path());
