@@ -46,7 +46,7 @@ pub use self::error::{Cause, Error, Fallback, FileError, Unrestorable};
 pub use self::keys::Keys;
 pub use self::layout::Base;
 pub use self::replay::restore;
-pub use self::reporter::Reporter;
+pub use self::reporter::{Reporter, Step};
 pub use self::settings::SettingsError;
 pub use self::target::Target;
 pub use self::verify::{Findings, verify};

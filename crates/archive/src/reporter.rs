@@ -19,15 +19,17 @@ pub trait Reporter: Send + Sync {
 }
 
 /// A step of the work, which ends when this is dropped.
-pub(crate) struct Step<'a>(&'a dyn Reporter);
+pub struct Step<'a>(&'a dyn Reporter);
 
 impl<'a> Step<'a> {
-    pub(crate) fn begin(reporter: &'a dyn Reporter, name: &'static str, bytes: u64) -> Step<'a> {
+    /// Begins a step that processes about this many bytes.
+    pub fn begin(reporter: &'a dyn Reporter, name: &'static str, bytes: u64) -> Step<'a> {
         reporter.begin_step(name, bytes);
         Step(reporter)
     }
 
-    pub(crate) fn advance(&self, bytes: u64) {
+    /// Counts the bytes that the step has processed.
+    pub fn advance(&self, bytes: u64) {
         self.0.advance(bytes);
     }
 }

@@ -2,7 +2,7 @@
 
 use std::io::{self, IsTerminal, Write};
 
-use archive::Reporter;
+use archive::{Reporter, Step};
 use indicatif::{ProgressBar, ProgressStyle};
 use serde_json::json;
 
@@ -46,9 +46,8 @@ impl Console {
     }
 
     /// Shows the progress of a step that processes about this many bytes, until it is dropped.
-    pub(crate) fn progress(&self, step: &'static str, bytes: u64) -> Progress<'_> {
-        self.begin_step(step, bytes);
-        Progress(&self.bar)
+    pub(crate) fn progress(&self, step: &'static str, bytes: u64) -> Step<'_> {
+        Step::begin(self, step, bytes)
     }
 
     /// Removes the progress bar of a step that continues on another thread.
@@ -110,20 +109,5 @@ impl Reporter for Console {
 
     fn end_step(&self) {
         self.bar.finish_and_clear();
-    }
-}
-
-/// The progress of one step.
-pub(crate) struct Progress<'a>(&'a ProgressBar);
-
-impl Progress<'_> {
-    pub(crate) fn inc(&self, bytes: u64) {
-        self.0.inc(bytes);
-    }
-}
-
-impl Drop for Progress<'_> {
-    fn drop(&mut self) {
-        self.0.finish_and_clear();
     }
 }

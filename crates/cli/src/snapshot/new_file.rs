@@ -131,7 +131,7 @@ impl ReplayWriter {
             let sink = Sink(|piece: &[u8]| {
                 file.write_all_at(piece, bytes)?;
                 bytes += piece.len() as u64;
-                bar.inc(piece.len() as u64);
+                bar.advance(piece.len() as u64);
                 file.sync_data()
             });
             let mut out = BufWriter::with_capacity(SYNC_BYTES as usize, sink);
@@ -146,7 +146,7 @@ impl ReplayWriter {
         writer.set_state_version(replay.store().level().0);
         let mut sink = Sink(|piece: &[u8]| {
             hash.update(piece);
-            bar.inc(piece.len() as u64);
+            bar.advance(piece.len() as u64);
             writer.write(piece).map_err(io::Error::other)
         });
         replay.write_backup(&mut sink).map_err(failed)?;

@@ -195,7 +195,8 @@ fn write(
         Snapshot::Etcd(etcd) => {
             let progress = console.progress("writing", etcd.live_bytes());
             let keys = etcd.keys().inspect(|key| {
-                progress.inc(key.as_ref().map_or(0, |it| (it.key.len() + it.value.len()) as u64));
+                progress
+                    .advance(key.as_ref().map_or(0, |it| (it.key.len() + it.value.len()) as u64));
             });
             server::restore_imported(state, config, etcd.state(), keys, &plan)
         }

@@ -84,7 +84,8 @@ impl EtcdSnapshot {
         };
         let progress = console.progress("reading", meta.database_bytes());
         let mut buckets = Buckets::new(database).map_err(failed)?;
-        let contents = Contents::read(&mut buckets, |bytes| progress.inc(bytes)).map_err(failed)?;
+        let contents =
+            Contents::read(&mut buckets, |bytes| progress.advance(bytes)).map_err(failed)?;
         let mut contents = contents.ok_or_else(|| not_of_etcd(path))?;
         if checksum.is_none() {
             if !check.skip_hash_check {
@@ -223,7 +224,7 @@ fn verify_checksum(
     for offset in (0..end).step_by(CHUNK_BYTES as usize) {
         let chunk = read(offset, CHUNK_BYTES.min(end - offset))?;
         hash.update(&chunk);
-        progress.inc(chunk.len() as u64);
+        progress.advance(chunk.len() as u64);
     }
     let stored = read(end, CHECKSUM_BYTES)?;
     match hash.finish().as_ref() == stored {
