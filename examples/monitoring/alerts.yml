@@ -103,7 +103,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "The data of {{ $labels.instance }} differs from that of other members."
-          runbook: docs/operating/OPERATIONS.md#data-mismatch
+          runbook: docs/operating/BACKUP.md#data-mismatch
 
       # Both clusters may accept writes. Only the servers that reach the other one report it.
       - alert: KvctlOtherCluster
@@ -112,7 +112,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: Another cluster with the same name as {{ $labels.job }} is running.
-          runbook: docs/operating/OPERATIONS.md#two-clusters-with-the-same-name
+          runbook: docs/operating/ZONES_AND_TENANTS.md#two-clusters-with-the-same-name
 
       # A server repairs a value from its peers, so damage that lasts needs an operator.
       - alert: KvctlValueDamaged
@@ -121,7 +121,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.instance }} has damaged values that it could not repair."
-          runbook: docs/operating/OPERATIONS.md#corruption
+          runbook: docs/operating/BACKUP.md#corruption
 
       - alert: KvctlDiskAlmostFull
         expr: 1 - kvctl_disk_free_bytes{job=~"kvctl.*"} / kvctl_disk_size_bytes > 0.85
@@ -148,7 +148,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: A prefix of {{ $labels.job }} uses {{ $value }}% of its quota.
-          runbook: docs/operating/CLIENTS.md#prefix-quotas
+          runbook: docs/operating/ZONES_AND_TENANTS.md#prefix-quotas
 
       # A server keeps about 650 descriptors in reserve, and rejects clients rather than use them.
       - alert: KvctlConnectionsNearLimit
@@ -177,7 +177,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "The backup at {{ $labels.instance }} is down, or its archive is not current."
-          runbook: docs/operating/OPERATIONS.md#back-up-continuously
+          runbook: docs/operating/BACKUP.md#back-up-continuously
 
   - name: kvctl-latency
     rules:

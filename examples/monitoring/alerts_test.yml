@@ -153,7 +153,7 @@ tests:
           - exp_labels: {severity: critical, job: kvctl, instance: a}
             exp_annotations:
               summary: The data of a differs from that of other members.
-              runbook: docs/operating/OPERATIONS.md#data-mismatch
+              runbook: docs/operating/BACKUP.md#data-mismatch
 
   - name: one server repairs a damaged value, and another cannot
     interval: 1m
@@ -168,7 +168,7 @@ tests:
           - exp_labels: {severity: critical, job: kvctl, instance: a}
             exp_annotations:
               summary: a has damaged values that it could not repair.
-              runbook: docs/operating/OPERATIONS.md#corruption
+              runbook: docs/operating/BACKUP.md#corruption
 
   - name: a disk fills up, and then its server refuses writes
     interval: 1m
@@ -223,7 +223,7 @@ tests:
           - exp_labels: {severity: warning, job: kvctl}
             exp_annotations:
               summary: A prefix of kvctl uses 95% of its quota.
-              runbook: docs/operating/CLIENTS.md#prefix-quotas
+              runbook: docs/operating/ZONES_AND_TENANTS.md#prefix-quotas
 
   - name: a server near its limit of connections is reported
     interval: 1m
@@ -292,7 +292,7 @@ tests:
           - exp_labels: {severity: critical, job: kvctl}
             exp_annotations:
               summary: Another cluster with the same name as kvctl is running.
-              runbook: docs/operating/OPERATIONS.md#two-clusters-with-the-same-name
+              runbook: docs/operating/ZONES_AND_TENANTS.md#two-clusters-with-the-same-name
 
   - name: a sync that hangs is reported, but one that has ended is not
     interval: 1m
@@ -393,8 +393,8 @@ tests:
           - exp_labels: {severity: warning, job: backup-kvctl, instance: a}
             exp_annotations:
               summary: The backup at a is down, or its archive is not current.
-              runbook: docs/operating/OPERATIONS.md#back-up-continuously
+              runbook: docs/operating/BACKUP.md#back-up-continuously
           - exp_labels: {severity: warning, job: backup-kvctl, instance: c}
             exp_annotations:
               summary: The backup at c is down, or its archive is not current.
-              runbook: docs/operating/OPERATIONS.md#back-up-continuously
+              runbook: docs/operating/BACKUP.md#back-up-continuously

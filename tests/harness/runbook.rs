@@ -18,7 +18,8 @@ use crate::transcript::Transcript;
 
 /// How long a test waits for something that must happen.
 pub const LIMIT: Duration = Duration::from_secs(60);
-const RUNBOOK: &str = "docs/operating/OPERATIONS.md";
+/// The pages in `docs/operating` that form the runbook.
+const PAGES: [&str; 5] = ["INSTALL", "OPERATIONS", "ZONES_AND_TENANTS", "BACKUP", "UPGRADES"];
 /// The addresses of the runbook's hosts are this prefix and a number.
 const RUNBOOK_PREFIX: &str = "10.0.0.";
 /// Small files save the time that a server needs to fill them with zeros.
@@ -26,6 +27,8 @@ const SMALL_FILES: &str = "snapshot_every = '4MiB'\n[wal]\nsegment = '4MiB'\n";
 
 /// A heading of the runbook, with the text up to the next one.
 pub struct Section {
+    /// The path of the page.
+    pub path: String,
     /// The text of the heading.
     pub title: String,
     /// The code blocks.
@@ -36,13 +39,18 @@ pub struct Section {
 
 /// All sections of the runbook.
 pub fn sections() -> Vec<Section> {
-    let page = Page::read(RUNBOOK);
+    let page = |name| Page::read(&format!("docs/operating/{name}.md"));
+    PAGES.iter().flat_map(|name| sections_of(&page(name))).collect()
+}
+
+fn sections_of(page: &Page) -> Vec<Section> {
     let mut blocks = page.blocks().into_iter().peekable();
     let mut sections: Vec<Section> = Vec::new();
     for (text, line) in page.prose().into_iter().zip(1..) {
         if text.starts_with('#') {
             let title = text.trim_start_matches(['#', ' ']).to_owned();
-            sections.push(Section { title, blocks: Vec::new(), has_numbered_steps: false });
+            let path = page.path.clone();
+            sections.push(Section { path, title, blocks: Vec::new(), has_numbered_steps: false });
         }
         let section = sections.last_mut().unwrap_or_else(|| panic!("{} has no title", page.path));
         section.blocks.extend(blocks.next_if(|block| block.line == line));
@@ -51,9 +59,9 @@ pub fn sections() -> Vec<Section> {
     sections
 }
 
-fn blocks(title: &str) -> Vec<Block> {
+fn section(title: &str) -> Section {
     let section = sections().into_iter().find(|section| section.title == title);
-    section.unwrap_or_else(|| panic!("{RUNBOOK} has no section `{title}`")).blocks
+    section.unwrap_or_else(|| panic!("the runbook has no section `{title}`"))
 }
 
 /// In all commands, the addresses and paths of the runbook stand for those of the site.
@@ -98,29 +106,29 @@ impl Site {
 
     /// Follows the deployment procedure, with further tables in the configuration.
     pub fn deploy(&self, tables: &str) {
-        let mut blocks = blocks("Deploy a cluster");
-        blocks[0].text.extend(["[raft]\n", TEST_ELECTION, "\n", SMALL_FILES, tables]);
-        self.run(&blocks);
+        let mut section = section("Deploy a cluster");
+        section.blocks[0].text.extend(["[raft]\n", TEST_ELECTION, "\n", SMALL_FILES, tables]);
+        self.run(&section);
         self.ok("kvctl user add root --no-password; kvctl user grant-role root root
                  kvctl auth enable; kvctl set app/port 8081");
     }
 
     /// Runs the examples of a section, and compares their output with the page.
     pub fn follow(&self, title: &str) {
-        self.run(&blocks(title));
+        self.run(&section(title));
     }
 
     /// Runs the examples of a section, and returns why they did not work as shown.
     pub fn fail_to_follow(&self, title: &str) -> String {
-        self.check(&blocks(title)).expect_err("the procedure must fail")
+        self.check(&section(title)).expect_err("the procedure must fail")
     }
 
-    fn run(&self, blocks: &[Block]) {
-        self.check(blocks).unwrap_or_else(|failure| panic!("{failure}"));
+    fn run(&self, section: &Section) {
+        self.check(section).unwrap_or_else(|failure| panic!("{failure}"));
     }
 
-    fn check(&self, blocks: &[Block]) -> Result<(), String> {
-        let transcript = Transcript::new(RUNBOOK, blocks)?;
+    fn check(&self, section: &Section) -> Result<(), String> {
+        let transcript = Transcript::new(&section.path, &section.blocks)?;
         let run = self.sh(&transcript.script());
         transcript.check(&run.stdout.replace(&self.prefix, RUNBOOK_PREFIX), &run.stderr)
     }

@@ -38,7 +38,7 @@ struct Sum {
     port: (u64, u16),
 }
 
-/// The object that `docs/operating/CLIENTS.md` describes.
+/// The object that `docs/operating/ZONES_AND_TENANTS.md` describes.
 #[must_use]
 pub fn summary(cluster: &ClusterActivity, span: Span) -> Value {
     let reports =

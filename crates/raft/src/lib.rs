@@ -206,7 +206,7 @@
 //!   Missing entries always come from the leader. Only damaged entries may come from any server.
 //! - Multiple Raft groups, or splitting a group. A cluster has one log.
 //!
-//! `docs/internals/RAFT.md` lists where this crate follows the dissertation, where it differs, and
+//! `crates/raft/RULES.md` lists where this crate follows the dissertation, where it differs, and
 //! which test covers each rule.
 
 pub mod bootstrap;

@@ -69,7 +69,7 @@
 //!
 //! 1. **Input.** [`entry`](Entry) and [`options`](Options) define what the caller passes in.
 //! 2. **File format.** `segment`, `record` and `batch` implement the format, which
-//!    `docs/internals/WAL_FORMAT.md` specifies byte by byte. `segment_state` is the state that
+//!    `crates/wal/FORMAT.md` specifies byte by byte. `segment_state` is the state that
 //!    results from the records of a segment, and `terms` tracks their terms.
 //! 3. **Write path.** `staged`, `append`, `active`, `commit`, `flush` and `batch_writer` write
 //!    records. `capacity` calculates how much fits, and `preallocate` creates new segments.

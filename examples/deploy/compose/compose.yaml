@@ -1,5 +1,5 @@
 # Three servers on one machine, for development. There is no TLS or authentication, so the ports are
-# published only on the loopback address. See docs/operating/DEPLOYMENT.md.
+# published only on the loopback address. See docs/operating/INSTALL.md.
 name: kvctl
 
 x-server: &server

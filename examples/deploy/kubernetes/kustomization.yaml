@@ -1,5 +1,5 @@
 # Three servers with mutual TLS. Run ./create-certificates, then `kubectl apply -k .`.
-# See docs/operating/DEPLOYMENT.md.
+# See docs/operating/INSTALL.md.
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
 # The host names in cluster.toml contain the namespace.

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # The checks of the suite `package`. It boots the machines kv1, kv2 and kv3, installs the Debian
-# package on the first two and the archive on the third, and follows docs/operating/DEPLOYMENT.md.
+# package on the first two and the archive on the third, and follows docs/operating/INSTALL.md.
 # shellcheck disable=SC2016 # The machines' shells expand the commands.
 set -euo pipefail
 # shellcheck source=tests/interop/deploy/boot.sh
@@ -9,7 +9,7 @@ set -euo pipefail
 # documented HEADING: prints the first shell block under that heading of the manual.
 documented() {
     awk -v heading="## $1" '$0 == heading { found = 1 } found && /^```$/ { if (block) exit }
-        block { print } found && /^```sh$/ { block = 1 }' "$REPOSITORY/docs/operating/DEPLOYMENT.md"
+        block { print } found && /^```sh$/ { block = 1 }' "$REPOSITORY/docs/operating/INSTALL.md"
 }
 
 install_kvctl() {
@@ -40,7 +40,7 @@ start_cluster() {
     mkdir "$work/admin"
     cd "$work/admin"
     sed -n '/^```toml$/,/^```$/{/^```$/q; /^```/!p}' \
-        "$REPOSITORY/docs/operating/DEPLOYMENT.md" >cluster.toml
+        "$REPOSITORY/docs/operating/INSTALL.md" >cluster.toml
     "$KVCTL_BIN" --config cluster.toml cert init >/dev/null
     "$KVCTL_BIN" --config cluster.toml cert issue --client backup
     for n in 1 2 3; do

@@ -72,7 +72,7 @@ def apply_manifests(directory):
 
 
 class Cluster:
-    """The example's StatefulSets, and the steps of docs/operating/DEPLOYMENT.md."""
+    """The example's StatefulSets, and the steps of docs/operating/INSTALL.md."""
 
     def __init__(self, image):
         self.directory = image.work / "kubernetes"
@@ -121,7 +121,7 @@ class Cluster:
     def shows_the_status_with_auth(self):
         """Runs the commands of the manual, with the password in place of its prompts."""
         pod, manual = self.kubelet.containers["kvctl-a-0"], REPOSITORY / "docs/operating"
-        commands = re.findall(r"^k (.+)", (manual / "DEPLOYMENT.md").read_text(), re.MULTILINE)
+        commands = re.findall(r"^k (.+)", (manual / "INSTALL.md").read_text(), re.MULTILINE)
         for command in commands:
             login = [f"KVCTL_PASSWORD={PASSWORD}"] if "--user" in command else []
             output = pod.exec("env", *login, "kvctl", *command.split(), stdin=PASSWORD)

@@ -35,7 +35,7 @@ fn logged_names(path: &Path) -> Vec<String> {
 
 #[test]
 fn every_event_has_a_table_row() {
-    let page = Page::read("docs/operating/LOGGING.md");
+    let page = Page::read("docs/reference/EVENTS.md");
     let rows = rows(&page);
     let crates = Path::new(env!("CARGO_MANIFEST_DIR")).join("../crates");
     let newer = ["kvstore/src/server", "cli/src/commands"].map(|it| logged_names(&crates.join(it)));

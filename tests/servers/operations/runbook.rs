@@ -1,4 +1,4 @@
-//! Runs the procedures of `docs/operating/OPERATIONS.md` as the page shows them, on clusters with
+//! Runs the procedures of `docs/operating` as the pages show them, on clusters with
 //! TLS and auth, and checks their outcome. `tests/harness/transcript.rs` describes the format of
 //! examples.
 
@@ -39,7 +39,7 @@ fn every_procedure_has_a_test() {
     for section in sections() {
         let title = &section.title;
         let is_run =
-            ["follow", "blocks"].iter().any(|it| tests.contains(&format!("{it}({title:?})")));
+            ["follow", "section"].iter().any(|it| tests.contains(&format!("{it}({title:?})")));
         let (skipped, runnable): (Vec<_>, Vec<_>) =
             section.blocks.iter().partition(|block| block.marker.starts_with("not run: "));
         assert!(is_run || runnable.is_empty(), "no test follows `{title}`");

@@ -267,7 +267,7 @@ The server logs events to stderr: as text on a terminal, otherwise as one JSON o
 See `kvctl help events`. A fatal error is printed last, as text, or as JSON with `-o json`.
 
 Ctrl-C or SIGTERM shuts the server down gracefully; a second signal stops it immediately. For other
-signals, see `kvctl help service`. For systemd and containers, see DEPLOYMENT.md in the manual.")]
+signals, see `kvctl help service`. For systemd and containers, see INSTALL.md in the manual.")]
 pub(crate) struct ServeArgs {
     /// ID of this server in the configuration
     #[arg(long, value_name = "ID", add = Completes::Servers)]

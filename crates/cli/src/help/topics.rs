@@ -35,10 +35,15 @@ macro_rules! page {
 }
 
 static GUIDE: Page = page!("using", "GUIDE.md");
+static INSTALL: Page = page!("operating", "INSTALL.md");
 static OPERATIONS: Page = page!("operating", "OPERATIONS.md");
-static CLIENTS: Page = page!("operating", "CLIENTS.md");
-static LOGGING: Page = page!("operating", "LOGGING.md");
+static TENANTS: Page = page!("operating", "ZONES_AND_TENANTS.md");
+static BACKUP: Page = page!("operating", "BACKUP.md");
+static SECURITY: Page = page!("operating", "SECURITY.md");
+static MONITORING: Page = page!("operating", "MONITORING.md");
+static UPGRADES: Page = page!("operating", "UPGRADES.md");
 static CONFIGURATION: Page = page!("reference", "CONFIGURATION.md");
+static EVENTS: Page = page!("reference", "EVENTS.md");
 static LIMITS: Page = page!("reference", "LIMITS.md");
 
 /// What `kvctl help NAME` prints. A topic that is named after a command follows its help.
@@ -86,29 +91,27 @@ pub(super) static TOPICS: &[Topic] = &[
     GUIDE.part("Status and health", "health", "reading status, and health checks in scripts"),
     GUIDE.part("Output formats", "output", "output formats and JSON fields"),
     GUIDE.part("Exit codes", "exit-codes", "exit codes and error names for scripts"),
+    GUIDE.part("Web UI", "web-ui", "watching a cluster and editing keys in a browser"),
     CONFIGURATION.whole("config", "the configuration file and environment variables"),
     LIMITS.whole("limits", "size limits, the storage quota and timeouts"),
-    OPERATIONS.part("Running a cluster", "cluster", "deploying a cluster"),
+    INSTALL.part("Running a cluster", "cluster", "deploying a cluster"),
     OPERATIONS.part("Sizing", "sizing", "cluster size, hardware, and outgrowing a cluster"),
     OPERATIONS.part("Running as a service", "service", "signals, resource limits and permissions"),
-    OPERATIONS.part("Monitoring", "monitoring", "checking the health of a cluster"),
     OPERATIONS.part("Troubleshooting", "troubleshoot", "no leader, lag and slow requests"),
     OPERATIONS.part("Rolling restart", "restart", "restarting servers without downtime"),
-    OPERATIONS.part("Upgrade", "upgrade", "rolling upgrades, feature levels and downgrades"),
     OPERATIONS.part("Membership", "membership", "adding, removing and replacing servers"),
-    OPERATIONS.part(
-        "Backup and restore",
-        "backup",
-        "continuous backup, snapshots, restore, export",
-    ),
-    OPERATIONS.part("Recovery", "recovery", "quorum loss and corruption"),
     OPERATIONS.part("Full disk and quota", "disk", "a full disk and the storage quota"),
-    OPERATIONS.part("Deleted data", "deleted-data", "how long a deleted value stays on disk"),
-    CLIENTS.part("Find a busy client", "top", "who sends what, and who has watches and leases"),
-    CLIENTS.part("Fairness", "fairness", "what happens when a client floods the cluster"),
-    CLIENTS.part("Prefix quotas", "quota", "limiting the keys with a prefix"),
-    CLIENTS.part("Audit log", "audit", "a log of who has changed what"),
-    LOGGING.whole("events", "the log of a server: formats, levels and events"),
+    MONITORING.whole("monitoring", "health checks, metrics, alerts and logs"),
+    UPGRADES.whole("upgrade", "rolling upgrades, feature levels and downgrades"),
+    BACKUP.part("Backup and restore", "backup", "continuous backup, snapshots, restore, export"),
+    BACKUP.part("Recovery", "recovery", "quorum loss and corruption"),
+    SECURITY.part("Deleted data", "deleted-data", "how long a deleted value stays on disk"),
+    TENANTS.part("Zones", "zones", "partitions, a preferred leader, and a standby site"),
+    TENANTS.part("Find a busy client", "top", "who sends what, and who has watches and leases"),
+    TENANTS.part("Fairness", "fairness", "what happens when a client floods the cluster"),
+    TENANTS.part("Prefix quotas", "quota", "limiting the keys with a prefix"),
+    TENANTS.part("Audit log", "audit", "a log of who has changed what"),
+    EVENTS.whole("events", "the events in the log of a server"),
 ];
 
 impl Topic {
@@ -165,11 +168,11 @@ fn exit_code_table() -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::{CLIENTS, GUIDE, OPERATIONS, TOPICS, exit_code_table};
+    use super::{BACKUP, GUIDE, OPERATIONS, TENANTS, TOPICS, exit_code_table};
 
     #[test]
     fn every_section_of_the_guides_is_a_topic() {
-        for page in [&GUIDE, &OPERATIONS, &CLIENTS] {
+        for page in [&GUIDE, &OPERATIONS, &BACKUP, &TENANTS] {
             let sections = page.text().lines().filter_map(|line| line.strip_prefix("## "));
             let topics = TOPICS.iter().filter(|topic| topic.page.file == page.file);
             let topics: Vec<_> = topics.filter_map(|topic| topic.section).collect();
@@ -194,7 +197,7 @@ mod tests {
         for (target, expected) in [
             ("#compaction", None),
             ("#fencing", Some("`kvctl help locks`")),
-            ("../operating/OPERATIONS.md#feature-levels", Some("`kvctl help upgrade`")),
+            ("../operating/UPGRADES.md#feature-levels", Some("`kvctl help upgrade`")),
             ("../reference/LIMITS.md", Some("`kvctl help limits`")),
             ("TUTORIAL.md", Some("docs/using/TUTORIAL.md")),
             ("../reference/BENCHMARKS.md#watchers", Some("docs/reference/BENCHMARKS.md")),

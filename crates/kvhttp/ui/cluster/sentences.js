@@ -1,4 +1,4 @@
-// Turns an event into one sentence. docs/operating/LOGGING.md lists the servers' events, and the
+// Turns an event into one sentence. docs/reference/EVENTS.md lists the servers' events, and the
 // demo adds its own in crates/cli/src/demo.
 
 import { duration, entries, list, number } from "./words.js";

@@ -51,7 +51,7 @@
 /** @typedef {{index: number, term: number, command?: string}} Entry */
 
 /**
- * The other fields depend on `event`; see docs/operating/LOGGING.md.
+ * The other fields depend on `event`; see docs/reference/EVENTS.md.
  * @typedef {{time_ms: number, event: string, server?: string, severity?: string, story?: string}
  *   & Record<string, any>} RaftEvent
  */

@@ -33,7 +33,7 @@ impl Level {
     }
 }
 
-/// One line of a server's log. `docs/operating/LOGGING.md` lists the events.
+/// One line of a server's log. `docs/reference/EVENTS.md` lists the events.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct Record {

@@ -12,7 +12,7 @@
 //! - bytes left over after a message are an error, so that two implementations cannot disagree
 //!   about what was said. Only the report in `details` allows them, so that it can grow.
 //!
-//! Everything is written down byte by byte in `docs/internals/WIRE_PROTOCOL.md`, whose examples a
+//! Everything is written down byte by byte in `crates/kvstore/PROTOCOL.md`, whose examples a
 //! test reads.
 
 pub mod activity;

@@ -1,4 +1,4 @@
-//! The guide to the rules, `docs/internals/RAFT.md`, names for each rule the code that follows it
+//! The guide to the rules, `crates/raft/RULES.md`, names for each rule the code that follows it
 //! and the tests that hold it. Names rot; this test finds those that have.
 
 #![allow(clippy::expect_used, reason = "a broken harness should say so at once")]
@@ -59,7 +59,7 @@ fn tests(files: &[PathBuf]) -> BTreeSet<String> {
 
 #[test]
 fn every_rule_names_code_that_exists() {
-    let guide = read(&root().join("docs/internals/RAFT.md"));
+    let guide = read(&root().join("crates/raft/RULES.md"));
     let mut pairs: Vec<(String, String)> = Vec::new();
     for row in rules(&guide) {
         let code: Vec<&str> = names(row.get(1).copied().unwrap_or_default()).collect();
@@ -82,7 +82,7 @@ fn every_rule_names_code_that_exists() {
 
 #[test]
 fn every_rule_is_held_by_tests_that_exist() {
-    let guide = read(&root().join("docs/internals/RAFT.md"));
+    let guide = read(&root().join("crates/raft/RULES.md"));
     let mut files = Vec::new();
     sources(&root().join("crates/raft"), &mut files);
     sources(&root().join("crates/kvstore/src/server"), &mut files);
@@ -102,7 +102,7 @@ fn every_rule_is_held_by_tests_that_exist() {
 
 #[test]
 fn every_golden_script_and_every_test_of_a_rule_is_in_the_guide() {
-    let guide = read(&root().join("docs/internals/RAFT.md"));
+    let guide = read(&root().join("crates/raft/RULES.md"));
     let rows = rules(&guide);
     let named: Vec<&str> =
         rows.iter().filter_map(|row| row.get(2)).flat_map(|it| names(it)).collect();
@@ -119,6 +119,6 @@ fn every_golden_script_and_every_test_of_a_rule_is_in_the_guide() {
         scripts().into_iter().chain(tests(&of_rules)).filter(|name| !is_named(name)).collect();
     assert!(
         missing.is_empty(),
-        "docs/internals/RAFT.md does not say which rule these hold: {missing:?}"
+        "crates/raft/RULES.md does not say which rule these hold: {missing:?}"
     );
 }

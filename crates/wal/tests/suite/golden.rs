@@ -18,7 +18,7 @@ fn append(entries: Vec<Entry>) -> Append {
 }
 
 /// One of everything: entries of two terms, metadata, a truncation, a rotation, a dropped prefix,
-/// and a close. The log whose first batches docs/internals/WAL_FORMAT.md shows.
+/// and a close. The log whose first batches crates/wal/FORMAT.md shows.
 fn write(medium: &SimDisk, options: &Options) -> Wal {
     let mut wal = Wal::create(medium.disk(), options.clone()).unwrap();
     let vote = Some(Metadata::new(b"vote").unwrap());
@@ -81,7 +81,7 @@ fn a_log_that_was_written_long_ago_opens() {
 
 #[test]
 fn the_documentation_shows_the_bytes_that_are_written() {
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/internals/WAL_FORMAT.md");
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../crates/wal/FORMAT.md");
     let text = fs::read_to_string(path).unwrap();
     let block = text.split("```hexdump\n").nth(1).unwrap().split("```").next().unwrap();
     let (_, contents) = &expected()[0];

@@ -1,4 +1,4 @@
-//! The lines of the audit log. `docs/operating/CLIENTS.md` describes their fields.
+//! The lines of the audit log. `docs/operating/ZONES_AND_TENANTS.md` describes their fields.
 
 use std::fmt::Write;
 

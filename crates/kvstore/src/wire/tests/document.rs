@@ -1,4 +1,4 @@
-//! Reads the examples of docs/internals/WIRE_PROTOCOL.md and compares them with what this code
+//! Reads the examples of crates/kvstore/PROTOCOL.md and compares them with what this code
 //! encodes. The document can be wrong in no byte.
 
 use super::*;
@@ -23,7 +23,7 @@ use raft::storage::StateHasher;
 use std::collections::BTreeMap;
 
 static DOCUMENT: std::sync::LazyLock<String> = std::sync::LazyLock::new(|| {
-    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/internals/WIRE_PROTOCOL.md");
+    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../crates/kvstore/PROTOCOL.md");
     std::fs::read_to_string(path).unwrap()
 });
 
