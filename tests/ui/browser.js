@@ -49,6 +49,9 @@ export async function openWatchedPage(browser, url, options = {}) {
     const isForeign = new URL(request.url()).origin !== new URL(url).origin;
     if (isForeign) problems.push(`request to another origin: ${request.url()}`);
   });
+  // Chromium starts to intercept requests only some time after the first `route` call has returned,
+  // so a test could miss its request. A permanent route keeps the interception enabled.
+  await page.route("**/never-requested", (route) => route.abort());
   await page.goto(url);
   return { page, problems };
 }
