@@ -2,6 +2,11 @@
 
 Prints the stage's peak memory, or why it was killed. Exits with the stage's exit code, with KILLED
 if the stage used too much of a resource, or with INTERRUPTED if the run has ended.
+
+The limits are polled, which works for every user and in containers. A cgroup needs privileges and
+does not limit disk space. `setrlimit` counts reserved memory, and a failed allocation could be
+mistaken for the detection of an injected bug. A stage can exceed a limit between two polls. The
+supervisor is written in Python so that it also limits the first build.
 """
 
 import argparse

@@ -2,6 +2,9 @@
 //!
 //! The replay starts again at each base. Its temporary file therefore has the values of only one
 //! base and of the entries after it, and damage hides only the changes until the next base.
+//!
+//! A replay is necessary because an entry does not say which keys it has changed. The effect of a
+//! transaction, a range delete or the end of a lease depends on the state.
 
 use std::io::{self, ErrorKind};
 use std::ops::ControlFlow::{self, Break, Continue};

@@ -3,7 +3,7 @@
 //! programs.** It can change in any release, but the format of an archive stays readable.
 //!
 //! Files are only created and deleted, never modified. A restore either produces a state that the
-//! cluster had, or fails. `docs/decisions/backup.md#continuous-backup` explains the design.
+//! cluster had, or fails. `crates/archive/FORMAT.md` specifies the files.
 //!
 //! # Reading order
 //!

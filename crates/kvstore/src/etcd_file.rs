@@ -1,7 +1,11 @@
 //! Writes a store as one of etcd's snapshot files: a bbolt database, followed by its SHA-256.
 //!
 //! `etcdutl` verifies and restores such a file, so it is also the way back to etcd. The crate
-//! `migration` reads one. See `docs/decisions/etcd.md#snapshot-files`.
+//! `migration` reads one.
+//!
+//! The file omits alarms and removed members, which belong to the old cluster. It also omits the
+//! remaining time of leases, so they restart with their full TTL. The quotas of prefixes are in the
+//! additional bucket `kvctlQuotas`.
 
 use std::io::{self, Write};
 

@@ -2,7 +2,7 @@
 //! API for other programs.** It can change in any release.
 //!
 //! A conversion has the result that etcd itself would have, or fails. It never changes etcd's
-//! database or log. See `docs/decisions/etcd.md`.
+//! database or log.
 //!
 //! # Reading order
 //!

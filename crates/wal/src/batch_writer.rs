@@ -8,6 +8,9 @@
 //! the disk allows it, and writes whole sectors. For that it keeps a copy of the sector in which
 //! the last batch ended. Large writes go through the cache: a direct write of unwritten blocks can
 //! take three times as long if it does not start and end at a block boundary.
+//!
+//! The writer chooses the method for each batch. One wrong choice for a whole segment could slow
+//! down a very large number of small syncs.
 
 use std::io;
 use std::sync::Arc;

@@ -3,6 +3,9 @@
 //! A segment is fully allocated, and both its contents and its name are durable, before the log
 //! uses it. Its unused part reads as zeros. An append therefore does not change the file size, and
 //! does not need free space unless the file system is copy-on-write.
+//!
+//! Segment files are never reused, so only zeros follow the last batch. Recovery relies on this to
+//! distinguish a torn batch from one that was corrupted later.
 
 use std::io;
 

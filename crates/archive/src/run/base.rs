@@ -1,4 +1,7 @@
 //! Copies the cluster's state into the parts of a base.
+//!
+//! A base consists of several small files instead of one multipart upload. This bounds the memory
+//! use, and needs no further kind of request from the storage.
 
 use std::time::{Duration, Instant};
 

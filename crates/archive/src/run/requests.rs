@@ -3,6 +3,9 @@
 //! The storage is all that the two processes share, so they exchange the files of [`Request`]. Both
 //! only create files, because a bucket may refuse deletes. This is not the lock of the archive: if
 //! the running backup responds too late, it is taken over as after a crash.
+//!
+//! Without this exchange, an accidental second backup would stop the regular one, and two services
+//! that restart automatically could interrupt each other's bases forever.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -1,4 +1,8 @@
 //! Decides which files of an archive have expired.
+//!
+//! Each segment records the retention period, so that a backup that is restarted without `--keep`
+//! does not delete anything that the operator wanted to keep. A base is read back before the files
+//! that it replaces are deleted.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -4,6 +4,9 @@
 //!
 //! Until the scan is complete, the output ends inside a line. An export that fails or is killed
 //! therefore leaves invalid JSON, which `import` refuses.
+//!
+//! A trailer would detect more kinds of truncation, but every reader of JSON Lines would have to
+//! know it.
 
 use std::collections::BTreeSet;
 use std::fs::File;

@@ -1,6 +1,9 @@
 //! Notifies the service manager that started a server, as `sd_notify(3)` describes it: systemd
 //! considers a unit with `Type=notify` started when the server has sent `READY=1`. Without
 //! `NOTIFY_SOCKET` nothing is sent.
+//!
+//! The crate `sd-notify` 0.5 is not used, because it cannot send to an abstract socket, which the
+//! protocol allows.
 
 use std::ffi::OsStr;
 use std::io;

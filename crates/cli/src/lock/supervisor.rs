@@ -4,6 +4,10 @@
 //!
 //! Its standard input is a socket to `kvctl lock`. Over that come the command's standard input and
 //! then [`Instruction`]s as JSON; one line with the [`CommandEnd`] goes back.
+//!
+//! No simpler mechanism is enough: `PR_SET_PDEATHSIG` signals only the direct child, a process
+//! group misses daemons, and a cgroup needs privileges. If both processes are killed or the machine
+//! is paused, only the fencing token protects the store.
 
 use std::io::{self, BufReader, IoSlice, IoSliceMut, Write};
 use std::mem::MaybeUninit;

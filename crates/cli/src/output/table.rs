@@ -1,6 +1,9 @@
 //! Tables. One look for all of them, and on a terminal never wider than that: where there is little
 //! room a table shows fewer columns, then breaks its texts between words, and at last it is a list.
 //! A pipe or a file gets all of it.
+//!
+//! `comfy-table` draws the table, but this file chooses the widths. The crate cannot choose columns
+//! to hide, and its own layout breaks words.
 
 use std::borrow::Cow;
 use std::fmt;

@@ -1,5 +1,8 @@
 //! A read-only parser of bbolt databases, which trusts nothing in the file. It reads each page at
 //! most once, so its time is linear in the size of the file.
+//!
+//! A corrupt backup must cause an error in bounded time and memory. The existing crates for bbolt
+//! do not ensure that: they map the file, load all of it, or omit checks.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;

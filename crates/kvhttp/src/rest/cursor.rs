@@ -2,6 +2,9 @@
 //!
 //! Neither is signed. Each request is authorized for the keys that it reads, and a position can
 //! only narrow the result.
+//!
+//! An event ID counts only the events that the watcher has received. The store's own offset in a
+//! revision would reveal how many other keys a transaction has written.
 
 use std::fmt;
 

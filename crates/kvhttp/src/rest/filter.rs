@@ -1,4 +1,7 @@
 //! The parameters that select and fold the keys within the range of a list.
+//!
+//! A search has the permission check of its list. If it skipped unreadable keys instead, the
+//! cursors and the number of pages would reveal those keys.
 
 use super::cursor::{Cursor, Position};
 use super::delimiter::Delimiter;

@@ -3,6 +3,10 @@
 //!
 //! All futures and streams of a call stay on the worker of its connection, so they need not be
 //! `Send`. Dropping them cancels the call.
+//!
+//! Neither a generated gRPC server nor a proxy for the gateway is used, because both would hold
+//! each whole response in memory. The cost is this crate's own code for gRPC framing, deadlines and
+//! JSON input.
 
 mod budget;
 mod call;

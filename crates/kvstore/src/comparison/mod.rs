@@ -10,6 +10,10 @@
 //! nothing from its store. A note in the data directory (`note.rs`) outlasts a restart.
 //!
 //! This module has no clock, thread or socket, so the simulator runs the same code as a server.
+//!
+//! The digest is not maintained incrementally. Writes therefore pay nothing for it, and it also
+//! finds a record that was damaged in memory after it was written. A comparison writes nothing to
+//! the log, so it works on a full disk.
 
 mod note;
 mod rounds;

@@ -3,6 +3,10 @@
 //! A lease gets one checkpoint when it has not been renewed for a while. After that, the leader
 //! only advances the lease clock, which takes one small entry for all leases. A keep-alive removes
 //! the checkpoint with a *reset*. All times in this file are on the lease clock.
+//!
+//! Without checkpoints, every new leader would restart the full TTL, and a lease of seven days
+//! would survive weekly restarts. The *lease clock* is the sum of the time that all leaders have
+//! measured, and a checkpoint is the time on that clock at which a lease ends.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

@@ -1,5 +1,9 @@
 //! The arithmetic of `[limits] quota`: when the leader refuses a write, and how much history it
 //! keeps. The quota is a setting of the leader, so applying a command never depends on it.
+//!
+//! At the quota, the leader first compacts the history, because clients already handle a compacted
+//! revision by listing again. It refuses writes only while the current keys alone have reached the
+//! quota, so no operator has to clear an alarm.
 
 use crate::store::Store;
 

@@ -1,4 +1,8 @@
 //! A command that is applied to a copy of the store, on another thread.
+//!
+//! A large delete must be one atomic revision, but on the event loop it would cause an election.
+//! Both threads run the same code and get the same result, so each server chooses the thread by
+//! itself. Applying a command in slices would need a resumable form of every command.
 
 use std::io;
 

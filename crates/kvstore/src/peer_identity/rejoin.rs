@@ -5,6 +5,9 @@
 //! replaces that one, and the server counts in no quorum until it is promoted. If the remaining
 //! voters are no quorum, they give up their incarnations too, and all elect a leader unanimously
 //! (`raft/src/node/membership/relocation.rs`). Acknowledged writes may be lost in that case.
+//!
+//! After such an election, the term and the revision jump to values from the clock, so that the
+//! revisions of the lost writes are not used again.
 
 use raft::node::{Configuration, Member, NodeId, Payload, Voter};
 

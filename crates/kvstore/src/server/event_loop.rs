@@ -1,5 +1,9 @@
 //! The event loop: it takes turns for as long as the server runs. A turn passes the requests that
 //! have arrived to the service, runs the replica, and delivers the responses.
+//!
+//! The loop is the runtime's main future and not a task. That costs one more poll of the sockets in
+//! each turn, which makes the batches larger under load. io_uring is not used, because it saves
+//! little CPU time and needs an event loop outside the async runtime.
 
 use std::rc::Rc;
 use std::sync::Arc;

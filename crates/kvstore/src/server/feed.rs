@@ -1,5 +1,8 @@
 //! Serves committed log entries to continuous backups, with the times at which they were applied.
-//! See `docs/decisions/backup.md#continuous-backup`.
+//!
+//! Entries have no timestamp, so each server remembers when it applied them. A recorded time is
+//! never too early. A restore to a given time therefore contains no later change, apart from the
+//! skew between the servers' clocks.
 
 use std::time::Duration;
 

@@ -1,6 +1,10 @@
 //! Notices that a directory is empty only because its file system is not mounted.
 //!
 //! A server cannot tell that from a first start by the directory alone, so it asks `/etc/fstab`.
+//!
+//! A separate `init` command would catch more cases, but deployments of etcd have no such step. A
+//! marker outside the directory would prevent a new start after `rm -r data`, and a container would
+//! lose it together with its volume.
 
 use std::fs;
 use std::io;

@@ -4,6 +4,9 @@
 //!
 //! No method here is async. The event loop waits for the disk in a turn, when it records the start
 //! of a peer, and during bootstrap.
+//!
+//! All parts share one `RefCell`. A turn uses most of them, and separate cells would add a check to
+//! each access.
 
 use std::cell::RefCell;
 use std::rc::Rc;

@@ -3,6 +3,8 @@
 //!
 //! Only the leader knows the latter, so it notifies the other members. A notification expires
 //! unless it is repeated, so that a lost message or a lost leader cannot leave an alarm behind.
+//!
+//! This alarm is not a log entry, because a full disk may have no room for one.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! The stages of a request. `ARCHITECTURE.md` draws the transitions between them.
+//! The stages of a request. `docs/internals/ARCHITECTURE.md` draws those of a write.
 
 use std::sync::Arc;
 use std::time::Duration;

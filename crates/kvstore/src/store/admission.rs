@@ -2,6 +2,9 @@
 //!
 //! A session returns cached replies, and its sequence numbers decide which writes are applied. If
 //! another user could use it, that user could read replies, or make a write appear to be applied.
+//!
+//! A session stores a denial like any other result. Otherwise a delayed attempt could be applied
+//! after the client was told that its write had failed.
 
 use super::auth::{AuthError, Caller, Need, Principal};
 use super::session::Owner;

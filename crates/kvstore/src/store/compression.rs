@@ -6,6 +6,10 @@
 //!
 //! The numbers are little-endian. The command has one of the other versions. No client can submit
 //! a compressed command, but from level 6 on, a member can forward one.
+//!
+//! The leader compresses a command once, before Raft sees it, so the followers, the network and
+//! continuous backups all benefit. A dictionary would compress better, but every reader of the log
+//! would need it.
 
 use std::borrow::Cow;
 

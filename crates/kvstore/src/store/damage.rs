@@ -1,4 +1,8 @@
 //! Keeps a damaged value from stopping a server, and salvages the other keys if it has.
+//!
+//! A salvage stops at the first command that needs a damaged value, and removes the unreadable keys
+//! only afterwards. In the other order, a comparison that had succeeded could fail, and its other
+//! branch would write something that the cluster never wrote.
 
 use bytes::Bytes;
 

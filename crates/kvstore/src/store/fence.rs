@@ -1,4 +1,8 @@
 //! Fences: how the store refuses the writes of a former holder of a lock.
+//!
+//! Only the store can know whether a lock is still held when a write is applied. A check by the
+//! client would not stop a request that is delayed. A fence is not an ordinary comparison, because
+//! a failed comparison runs the `else` branch of a transaction, which may write.
 
 use super::reply::Revision;
 use bytes::Bytes;

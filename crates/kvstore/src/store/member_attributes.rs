@@ -1,5 +1,8 @@
 //! The attributes that each member publishes: its full name, the scheme of its peer URL, and its
 //! client URLs. They are replicated, so that any member can list them all.
+//!
+//! They are in the store and not in the Raft configuration, where every new URL would be a
+//! membership change.
 
 use std::collections::BTreeMap;
 use std::fmt;

@@ -1,5 +1,10 @@
 //! Trains the zstd dictionary of a value file. It contains parts of values, so it is kept in their
 //! file and deleted with them.
+//!
+//! Each value is compressed alone, so that a read decompresses nothing else. Objects of Kubernetes
+//! have much more in common with each other than within themselves, and the dictionary captures
+//! that. A damaged dictionary would make all values of its file unreadable, so the file has two
+//! copies.
 
 use zstd::zstd_safe::zstd_sys::{
     ZDICT_fastCover_params_t, ZDICT_params_t, ZDICT_trainFromBuffer_fastCover,

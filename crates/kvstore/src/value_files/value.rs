@@ -3,6 +3,9 @@
 //!
 //! A version that keeps the value of the previous one has only a head of its own. It shares
 //! everything else with the *origin* of the value.
+//!
+//! The alternative is a table from value IDs to locations. The event loop would share its lock with
+//! helper threads of low priority, and finding dead values would need a search.
 
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Mutex};

@@ -1,5 +1,9 @@
 //! Converts etcd's database to the state of a store.
 //!
+//! Current data that exceeds a limit prevents the conversion, because omitting it would lose data
+//! or change who has access. A lease restarts with its full TTL, because its holder may have
+//! renewed it since the database was written.
+//!
 //! | file | contents |
 //! |---|---|
 //! | `contents.rs`, `keys.rs`, `auth.rs` | the conversion of each bucket |

@@ -10,7 +10,7 @@
 //! 4. `states` creates the server's directory, and the server starts as after any restart.
 //!    `announce` runs next to it until the remaining members have been replaced.
 //!
-//! See `docs/decisions/etcd.md#takeover`.
+//! `docs/internals/ARCHITECTURE.md` explains why kvctl does not join etcd's cluster instead.
 
 mod announce;
 mod candidate;

@@ -3,6 +3,10 @@
 //! A state is normally a checkpoint, which refers to the value files that this member's survey has
 //! written. Members of the release without checkpoints need a self-contained snapshot instead.
 //! Every method that returns a `Result` may wait for the disk.
+//!
+//! Clients wait while the state is transferred, so a candidate omits the large values up to the
+//! revision of the other member's database. That member already has them, because both databases
+//! contain the same committed entries up to there.
 
 use std::fs::{self, File};
 use std::io::{self, BufRead, BufReader, Read, Write};

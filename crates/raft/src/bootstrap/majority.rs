@@ -8,6 +8,9 @@
 //! of a proposal agree in the order of their IDs, which prevents deadlock in the same way as
 //! acquiring locks in a fixed order. The proposal with the highest agreed server waits for no other
 //! proposal, so one proposal completes.
+//!
+//! This is not the default, because a majority of empty servers could replace a cluster whose only
+//! remaining copy is unreachable.
 
 use std::collections::BTreeMap;
 

@@ -1,5 +1,9 @@
 //! Chooses the changes that an operator is likely to want undone: the deletions of Kubernetes
 //! namespaces, or else the largest deletes, or else the last change.
+//!
+//! Kubernetes marks a namespace as terminating before it deletes the objects in it, and this module
+//! recognizes that mark. A general rule, such as one minute before the first delete, would either
+//! restore the mark or undo correct writes.
 
 use std::collections::{BTreeMap, VecDeque};
 

@@ -1,4 +1,8 @@
 //! Compares the keys of an earlier state with the current ones.
+//!
+//! A key with a lease belongs to a running program, which expects no other writer. A revert
+//! therefore never deletes such a key, and never moves it to an earlier lease. A key whose lease
+//! has ended may be a session that must stay expired, so it is restored only with `--ttl`.
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;

@@ -1,6 +1,10 @@
 //! The network between the servers of a demo. Every connection to a server's advertised address
 //! passes through a proxy, which drops and delays the messages of other servers, and reports them.
 //! Clients always reach every running server.
+//!
+//! Unlike a filter for Raft messages inside the server, a proxy also interrupts forwarded writes,
+//! snapshot transfers and new connections. Clients pass through it too, so `bench` understates the
+//! throughput in a demo.
 
 mod faults;
 mod held;

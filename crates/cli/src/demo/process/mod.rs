@@ -3,6 +3,9 @@
 //!
 //! The event loop logs the events of a turn after that turn. The turn's messages therefore leave
 //! only at the start of the next one, so that no server logs an effect before its cause.
+//!
+//! Slow motion and narration need the hook `TurnRunner`, because a proxy cannot see syncs or
+//! commits. Only Raft's clock slows down. Leases and the timeouts of clients run in real time.
 
 mod frozen;
 mod narrator;

@@ -2,7 +2,9 @@
 //!
 //! Opening a file verifies all of it and builds an index of the current keys. Values stay in the
 //! file until they are printed or restored. A takeover reads etcd's database with the same code.
-//! See `docs/decisions/etcd.md#snapshot-files`.
+//!
+//! A file without a SHA-256 may be a copy of `member/snap/db`, which can lack acknowledged writes
+//! or be corrupt without any sign. It is therefore read only with `--skip-hash-check`.
 
 mod report;
 

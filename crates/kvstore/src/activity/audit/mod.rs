@@ -2,6 +2,10 @@
 //!
 //! Workers format the lines, and a thread writes them. If that thread falls behind or the disk is
 //! full, lines are dropped and counted, so that the log never delays a request.
+//!
+//! The member that receives a request writes its line, because only its front end knows the
+//! client's address. A line for each applied entry would need addresses in the Raft log, and would
+//! miss reads and refused requests.
 
 mod line;
 mod writer;

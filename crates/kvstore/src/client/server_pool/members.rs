@@ -3,6 +3,10 @@
 //!
 //! A background task requests the status of one server at a fixed interval. Servers of every
 //! release respond to that request from their own state, without a message to their peers.
+//!
+//! Polling needs no state on the server, and a client must poll anyway to notice that its server is
+//! partitioned. Configured addresses are always kept, because the advertised ones may be
+//! unreachable for this client.
 
 use super::addresses::{Addresses, Occupant};
 use super::{ConnectionState, Server, ServerIndex, ServerPool, State, current_runtime};

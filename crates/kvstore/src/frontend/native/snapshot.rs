@@ -2,6 +2,9 @@
 //! part at a time, each when the client has taken the one before: what a client can make this
 //! server hold is a version of the store and a few parts, and not for longer than it goes on taking
 //! them.
+//!
+//! A backup is requested from the server, which can confirm it like a linearizable read. A copy of
+//! a follower's files may lack acknowledged writes.
 
 use std::io::{self, Write};
 use std::rc::Rc;

@@ -3,6 +3,10 @@
 //! A token is 32 random bytes in hex, a dot, and its expiry in milliseconds since 1970. The store
 //! keeps only a hash of that text, so every member can verify a token, and neither a log nor a
 //! backup reveals one. With a signing key, a shared token is a [JWT](super::jwt_signer) instead.
+//!
+//! Tokens are random by default, because a replicated signing key would be in every backup.
+//! Repeated logins share a token, so a logout cannot end it. A login that needs a logout gets a
+//! *private* token.
 
 use std::collections::HashMap;
 use std::time::Duration;

@@ -1,4 +1,8 @@
 //! Long polls: a request for one page of a watch, and its turn in a round.
+//!
+//! The client stores the position of its watch, so a slow watcher uses no resources on the server.
+//! Earlier events, new events and a resumption all use the same request, so no event is lost
+//! between them. The cost is one request for each page.
 
 use std::collections::BTreeMap;
 use std::fmt::Debug;

@@ -3,6 +3,9 @@
 //! A front end sends [`Command`]s to its stream and reads [`Notice`]s from the stream's outbox. The
 //! hub of the worker decides the order of all notices, so that a watch is announced before its
 //! events, and a progress notice never overtakes an event.
+//!
+//! Long polls cannot provide this order, because the server does not know the position of a watcher
+//! between two polls.
 
 use std::sync::Arc;
 use std::task::{Context, Poll};

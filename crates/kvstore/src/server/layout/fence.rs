@@ -11,6 +11,9 @@
 //!
 //! `kvctl.wal` is durable before the file fence is touched, so etcd cannot start after any step.
 //! [`install`] can be repeated after a crash.
+//!
+//! The manual calls these files the *guard file*. A `db` that the server has not written is never
+//! replaced, because an operator may have restored it.
 
 use std::fs::{self, File};
 use std::io::{self, Write};

@@ -9,7 +9,7 @@
 //! ```
 //!
 //! Earlier releases have only the flat layout. `upgrade` moves their state, and `schedule` decides
-//! when. See `docs/decisions/etcd.md#member-directory`.
+//! when.
 
 pub(super) mod fence;
 pub(super) mod listing;

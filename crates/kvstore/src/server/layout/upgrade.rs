@@ -13,6 +13,9 @@
 //! 5. Delete `moving-to-member`.
 //!
 //! Each step is durable before the next, and is repeated after a crash. No step deletes data.
+//!
+//! The files move only after the server has stopped, because a running server opens them by their
+//! paths. They are renamed and never copied, so that no second copy of the identity can vote.
 
 use std::fs;
 use std::io;

@@ -7,6 +7,11 @@
 //!   unless the operator has chosen `--insecure` or plaintext.
 //!
 //! A client that one member serves may use the others through it (`relay.rs`).
+//!
+//! With `kvctl serve`, clients and peers share `addr`, because a second port would need a second
+//! address in the Raft configuration. An operator may expose that port with mutual TLS for peers,
+//! and serve clients in plaintext elsewhere. `guards_clients` then requires a peer certificate from
+//! the clients of `addr`, so that the port does not expose all keys.
 
 use std::net::SocketAddr;
 

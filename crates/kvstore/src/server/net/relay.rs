@@ -4,6 +4,9 @@
 //! binary protocol still needs the leader for writes, and each member for its status. Forwarding
 //! each request would need a second path for all of them, whereas a relay only copies bytes. The
 //! other member trusts what the relay says about the client, as it does for a forwarded request.
+//!
+//! Forwarding would also move a write from the client's session into the member's, so the client's
+//! retry could be applied twice.
 
 use std::io;
 use std::time::Duration;

@@ -3,7 +3,10 @@
 //! administrator must have given an address: by the host of that address, or by a configured name.
 //!
 //! An address that a peer claims for itself counts for nothing. A server that is not named may only
-//! request to join under an unused ID. See `docs/decisions/security.md#peer-certificates`.
+//! request to join under an unused ID.
+//!
+//! The check is this strict because a peer can vote, append entries and forward requests as any
+//! user. It cannot tell apart servers that share a host, or that share a name without `{id}`.
 
 mod published_schemes;
 

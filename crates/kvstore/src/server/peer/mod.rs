@@ -1,6 +1,9 @@
 //! The other servers. Each server makes a connection of its own to every other one and uses it only
 //! to send, so there are two between any two servers; snapshots have two more.
 //!
+//! With one connection for each direction, two servers never have to agree on which connection to
+//! keep.
+//!
 //! - `outbound.rs` keeps the connections that this server makes (`connections.rs`), `dial.rs` makes
 //!   one.
 //! - `inbound.rs` reads what other servers send, and hands on what counts. Whether a message counts

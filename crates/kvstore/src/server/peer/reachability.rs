@@ -2,6 +2,11 @@
 //!
 //! The kernel accepts a TCP connection even if the server is busy or waits for its disk. If it does
 //! not, the machine or the network has failed, and the election timeout need not be awaited.
+//!
+//! A shorter election timeout would detect such failures too, but would also replace a leader that
+//! is only busy. The cost of the probe is that a short network outage can cause an election. A
+//! frozen process, or a leader behind a proxy that accepts connections, is replaced only after the
+//! whole election timeout.
 
 use std::io::ErrorKind;
 use std::rc::Rc;

@@ -1,6 +1,9 @@
 //! Chooses the first revision of a restored or recovered cluster. It must exceed every revision of
 //! the clusters that it replaces, because revisions serve as fencing tokens. A backup knows nothing
 //! about later writes or other restores, so the system clock provides the order.
+//!
+//! An implausible clock is an error. Any automatic fallback could start below an earlier restore,
+//! or above a later one.
 
 use std::ops::RangeInclusive;
 use std::time::{SystemTime, UNIX_EPOCH};

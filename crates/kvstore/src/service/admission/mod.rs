@@ -6,6 +6,10 @@
 //!
 //! Only changes of keys and leases wait here. Reads, keep-alives, compactions and administration do
 //! not, and neither do the leader's own commands.
+//!
+//! The queue is not on the leader, because a forwarded write that waited there would block a shared
+//! session and cause retries. The cost is that fairness holds only per member: a client that floods
+//! three members gets three windows.
 
 mod admit;
 mod backlog;

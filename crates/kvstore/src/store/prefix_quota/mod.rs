@@ -2,6 +2,9 @@
 //!
 //! The store only records the limits and counts what they cover (`table.rs`). The leader refuses
 //! writes because of them, before it proposes those writes (`growth.rs`, `grace.rs`).
+//!
+//! A refusal when the command is applied would be exact, but a flood of refused writes would then
+//! still fill the log and the disks. The counts are replicated, so a new leader needs no scan.
 
 #[cfg(feature = "service")]
 mod grace;

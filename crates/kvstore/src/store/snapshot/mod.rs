@@ -1,6 +1,9 @@
 //! The store as records: what a snapshot says. The same state gives the same records, whichever
 //! server wrote them, and the last one has a digest of all that the others said.
 //!
+//! The snapshot of a server includes the history, because the result of a later command can depend
+//! on it.
+//!
 //! ```text
 //! a record is a kind byte and a body in postcard:
 //!   0 head      version, limits, applied, revision, highest start of a forgotten session

@@ -3,6 +3,10 @@
 //!
 //! A transaction at revision R changes each key at most once. So an operation sees a key as it is
 //! at R if an earlier operation writes it, and else as it was before the transaction.
+//!
+//! Results can be too large for a session, so applying a transaction reads none of them. This also
+//! spares the followers those reads. If the revision is compacted first, the client learns only the
+//! outcome that the session has stored.
 
 use super::{OperationResult, ResultsPage, ResultsPosition, Transaction, TxnOperation, TxnOutcome};
 use crate::store::action::Rejection;

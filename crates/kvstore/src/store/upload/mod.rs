@@ -6,6 +6,10 @@
 //! the event loop never decodes the transaction. A transaction that is deeply nested or
 //! [may change a key twice](NestedTxn::may_change_a_key_twice) takes this path whatever its size.
 //!
+//! Larger entries would delay heartbeats on a slow link, and every member would need frames and
+//! segments of that size. Only etcd's API uploads, because a retry by a client of another protocol
+//! would need an upload ID that the client chooses.
+//!
 //! This file has the commands, and `table` keeps the parts until they are used.
 
 #[cfg(feature = "service")]

@@ -1,5 +1,9 @@
 //! Verifies the certificate of a server, a client or a peer against a CA file.
 //!
+//! This module builds chains itself, by the rules of Go, which etcd uses. webpki, the verifier of
+//! rustls, refuses certificates that are common in private CAs: version 1, leaves with `CA:TRUE`,
+//! critical policies and URI name constraints. Libraries still do the parsing and all cryptography.
+//!
 //! A certificate in that file is trusted in two ways. It is accepted as a leaf, and it may issue
 //! other certificates if it is a CA.
 //!

@@ -4,6 +4,10 @@
 //! reservation names only an address. It receives no entries and counts toward no quorum. The
 //! configuration that first lists a member at that address also removes the reservation, so a
 //! reservation is claimed at most once, whichever leader handles the claim.
+//!
+//! The new member keeps the reservation's number as its ID, but has its own random incarnation. If
+//! it took that number as its incarnation, two directories could share one, and a server that has
+//! lost its disk could vote twice.
 
 use serde::{Deserialize, Serialize};
 

@@ -17,6 +17,11 @@
 //!   even if no majority of its members can dial each other. A candidate that cannot dial a quorum
 //!   asks the possible copies which members they have dialed. Of any two connected voters, one has
 //!   dialed the other, so at most one of the two remains a possible copy.
+//!
+//! These rules have two limits. After a restart, a member that cannot be dialed does not count
+//! until one of the two cases applies again. Two leaders are possible if a majority of the members
+//! each run twice and one of the copies has an exclusive record. To prevent that, a cluster would
+//! have to stay without a leader whenever a majority with exclusive records restarts.
 
 use std::sync::Arc;
 

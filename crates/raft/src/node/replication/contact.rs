@@ -3,6 +3,9 @@
 //! behind it. Without this rule, such a link would cause elections.
 //!
 //! The bytes may have been sent long ago and carry no sequence number, so they confirm no read.
+//!
+//! A separate connection for heartbeats would not help. It would share the same link, and could
+//! keep a leader in place whose entries no longer arrive.
 
 use crate::node::Node;
 use crate::node::message::Message;

@@ -8,6 +8,9 @@
 //!
 //! Numbers are little endian. One chunk of each stripe can be restored, so any damaged range that
 //! is shorter than all stripes together can be. A small snapshot has a complete copy.
+//!
+//! A second copy of a large snapshot would double the writes, and keeping the previous snapshot
+//! would delay every release of disk space.
 
 use std::collections::BTreeMap;
 use std::io;

@@ -1,6 +1,10 @@
 // etcd's validators need the list of applied requests, which etcd's own tests read from its log.
 // This file derives it from the history: the events of each revision must be exactly the writes of
-// one recorded request. See docs/decisions/development.md#robustness-suite.
+// one recorded request.
+//
+// kvctl's own log is not used. It is compacted after each snapshot and contains retries that were
+// not applied, so reading it would depend on the code under test. The derived list also lets etcd
+// pass through the same checks.
 
 package main
 

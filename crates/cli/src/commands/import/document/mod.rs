@@ -1,5 +1,8 @@
 //! Reads the JSON documents that etcd and Consul export. A document may have any size, so
 //! `serde_json` parses it as a stream, and memory holds one entry at a time.
+//!
+//! A conversion with `jq` cannot replace this module. `jq` replaces bytes that are not UTF-8, and
+//! would merge different binary keys.
 
 mod consul;
 mod etcd;

@@ -12,6 +12,9 @@
 //! Writes do not maintain the runs. The first reader of a chunk sorts it, and each reader of a
 //! larger span merges a portion of its run, so no reader does much work at a time. The runs are a
 //! cache: they are not replicated, and affect only where a page ends.
+//!
+//! The chain of a key's versions would find the changes of one key without an index. For a prefix,
+//! however, each page would have to visit all of its keys.
 
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
