@@ -331,6 +331,19 @@ impl<'a> SegmentReader<'a> {
         Some((source, begin))
     }
 
+    /// Reconstructs the oldest corrupt link whose predecessor is intact.
+    pub(crate) fn oldest_rebuilt_link(mut self) -> Option<RewriteBytes> {
+        let pairs = self.heads.array_windows();
+        let pairs = pairs.filter(|[head, next]| head.link.is_some() && next.link.is_none());
+        for source in Vec::from_iter(pairs.map(|[head, _]| head.source.clone())) {
+            let Ok(part) = self.scan_part(source, Begin::Link) else { continue };
+            if self.successor_with_rebuilt_link(&part).is_some() {
+                break;
+            }
+        }
+        self.rewrites.pop()
+    }
+
     /// Reconstructs a corrupt link. The result is accepted only if the next batch stores its CRC.
     fn rebuild_link(&mut self, source: &Source, link: Link, previous_crc: u32) -> Option<Begin> {
         let mut bytes = Vec::new();

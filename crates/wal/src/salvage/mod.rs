@@ -7,6 +7,7 @@
 //! # What is discarded, and why
 //!
 //! A log is a gapless sequence of entries, so a salvage can keep only one side of the damage.
+//! With damage in several places, the rules below apply repeatedly, and one intact range remains.
 //!
 //! - **Normally it keeps the older side.** It discards everything from the first corrupt location
 //!   on, including intact batches and segments. Their entries would follow a gap, and the lost
@@ -147,7 +148,7 @@ impl Inspector {
             if left == (plan.start, plan.last) {
                 return Ok(());
             }
-            Err(self.changed("the result would differ from the salvage plan; nothing was changed"))
+            Err(self.changed("the result would differ from the plan; nothing was discarded"))
         })
     }
 
@@ -215,6 +216,8 @@ impl Inspector {
         exchange.finish(&*disk)?;
         match examine(&*disk, OpenChecks::default(), &mut CheckedReader::default()) {
             Err(OpenError::Corrupt { .. }) => Ok(None),
+            // The draft had no torn tail, so the last batch has been corrupted since then.
+            Ok(Some(examined)) if examined.plan.torn.is_some() => Ok(None),
             examined => examined,
         }
     }

@@ -10,14 +10,16 @@
 //! 2. **The oldest needed segment is missing, or its length, header or link is invalid.** Nothing
 //!    precedes the damage, so the segment is removed and a prefix record advances the start of the
 //!    log past it.
-//! 3. **A later segment is missing or invalid in the same way.** It is removed with all segments
-//!    after it. An empty segment replaces it, because a sealed segment without a successor would
-//!    count as lost history again.
+//! 3. **A later segment is missing, invalid in the same way, or does not continue its
+//!    predecessor.** It is removed with all segments after it. An empty segment replaces it,
+//!    because a sealed segment without a successor would count as lost history again.
 //! 4. **A batch after a segment's link is corrupt.** The segment is zeroed from that batch on, and
 //!    all later segments are removed. This also erases the later batch headers that proved the
-//!    batch durable, so the zeros read as the normal end of the log.
+//!    batch durable, so the zeros read as the normal end of the log. If the preceding batch has a
+//!    corrupt payload, it loses its proof too, and is erased as a torn tail.
 //!
 //! The rounds ignore the caller's floor, because the salvaged log may have to end below it.
+//! The caller must open the salvaged log without that floor.
 
 use std::sync::Arc;
 
@@ -28,7 +30,7 @@ use crate::disk::{Disk, read_exact_at, write_all_at};
 use crate::entry::Position;
 use crate::error::{Damage, Failure, OpenError};
 use crate::inventory::{Head, Inventory, sequences, take_inventory};
-use crate::open::read_segments::OpenChecks;
+use crate::open::read_segments::{OpenChecks, SegmentReader};
 use crate::open::{Examined, examine};
 use crate::options::SEGMENT_BYTES_MAX;
 use crate::salvage::overlay::OverlayDisk;
@@ -60,9 +62,9 @@ impl Truncator {
     /// damage if no rule makes progress.
     pub(crate) fn run(&self) -> Result<Examined, OpenError> {
         let mut reader = CheckedReader::default();
-        // The limit guarantees termination. It allows for padding, zeroing and removing every
-        // segment, and for the extra rounds of `advance_start`.
-        let mut rounds = sequences(&*self.disk)?.len().saturating_mul(3).saturating_add(3);
+        // The limit guarantees termination. It allows for padding, relinking, zeroing and removing
+        // every segment, and for the extra rounds of `advance_start`.
+        let mut rounds = sequences(&*self.disk)?.len().saturating_mul(4).saturating_add(3);
         loop {
             let error = match examine(&*self.disk, OpenChecks::default(), &mut reader) {
                 Ok(Some(examined)) => return Ok(examined),
@@ -131,11 +133,14 @@ impl Truncator {
     /// segments.
     ///
     /// The newest segment determines which older ones are needed, so removing a file is not enough.
-    /// If the end of the log cannot take a record yet, this call only fixes the end. The next round
-    /// then reports the same missing segment and calls it again.
+    /// If a link can be rebuilt, or the end of the log cannot take a record yet, this call only
+    /// fixes that. The next round then reports the same missing segment and calls it again.
     fn advance_start(&self, reader: &mut CheckedReader) -> Result<Progress, OpenError> {
         if sequences(&*self.disk)?.is_empty() {
             return Ok(Progress::Nothing);
+        }
+        if self.rebuild_link(reader)? {
+            return Ok(Progress::Made);
         }
         let inventory = self.inventory(reader)?;
         let Some(newest) = inventory.heads.iter().rposition(|head| head.link.is_some()) else {
@@ -184,6 +189,18 @@ impl Truncator {
         let failed = |operation, error| Failure::new(operation, &active.path, error);
         write_all_at(&*active.file, &buffer, active.end).map_err(|error| failed("write", error))?;
         Ok(Progress::Made)
+    }
+
+    /// Rewrites one corrupt link that opening would reconstruct, so that its segment counts as
+    /// intact. Returns false if there is none.
+    fn rebuild_link(&self, reader: &mut CheckedReader) -> Result<bool, OpenError> {
+        let segments = SegmentReader::begin(&*self.disk, OpenChecks::default(), reader)?;
+        let Some(link) = segments.and_then(SegmentReader::oldest_rebuilt_link) else {
+            return Ok(false);
+        };
+        write_all_at(&*link.source.file, &link.bytes, link.offset)
+            .map_err(|error| Failure::new("write", &link.source.path, error))?;
+        Ok(true)
     }
 
     fn remove_segment(&self, sequence: u64) -> Result<(), Failure> {

@@ -36,6 +36,7 @@ mod replay;
 mod salvage;
 mod salvage_cut_short;
 mod salvage_plan;
+mod salvage_twice_damaged;
 mod sample;
 mod scrubbing;
 mod segment_boundaries;
