@@ -305,7 +305,7 @@ async fn send_hello(
         if input.starts_with(b"HTTP") {
             let text = "is an HTTP address; use the server's `addr` (port 10000 by default). With \
                         etcd's flags, a client URL works after a takeover has finished, and \
-                        needs --cacert if it is https; releases before 0.1.3 need the peer URL";
+                        needs --cacert if it is https; releases before 0.2.0 need the peer URL";
             return Err(ConnectError::Wrong(text.to_owned()));
         }
         // The header of a TLS alert.
