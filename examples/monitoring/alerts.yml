@@ -191,7 +191,7 @@ groups:
         annotations:
           summary: >-
             The p99 fsync latency of {{ $labels.instance }} is {{ $value | humanizeDuration }}.
-          runbook: docs/operating/OPERATIONS.md#slow-requests
+          runbook: docs/operating/OPERATIONS.md#slow-disks-and-links
 
       # A sync enters the histogram only when it ends.
       - alert: KvctlSyncHangs
@@ -201,7 +201,7 @@ groups:
         annotations:
           summary: >-
             A sync of {{ $labels.instance }} has been hanging for {{ $value | humanizeDuration }}.
-          runbook: docs/operating/MONITORING.md#slow-disks-and-links
+          runbook: docs/operating/OPERATIONS.md#slow-disks-and-links
 
       # The leader measures round trips, and names itself if all of them are slow. The aggregation
       # keeps the alert active when another server takes over the measurement.
@@ -211,7 +211,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: Round trips between {{ $labels.member }} and its peers are slow.
-          runbook: docs/operating/MONITORING.md#slow-disks-and-links
+          runbook: docs/operating/OPERATIONS.md#slow-disks-and-links
 
       - alert: KvctlSlowRequests
         expr: |

@@ -277,7 +277,7 @@ tests:
           - exp_labels: {severity: warning, job: kvctl, instance: a}
             exp_annotations:
               summary: The p99 fsync latency of a is 160ms.
-              runbook: docs/operating/OPERATIONS.md#slow-requests
+              runbook: docs/operating/OPERATIONS.md#slow-disks-and-links
 
   - name: one server that sees another cluster is enough, but a short contact is not
     interval: 1m
@@ -306,7 +306,7 @@ tests:
           - exp_labels: {severity: warning, job: kvctl, instance: a}
             exp_annotations:
               summary: A sync of a has been hanging for 1m 30s.
-              runbook: docs/operating/MONITORING.md#slow-disks-and-links
+              runbook: docs/operating/OPERATIONS.md#slow-disks-and-links
 
   - name: a slow link is reported across a change of the leader, but a short one or a disk is not
     interval: 1m
@@ -326,7 +326,7 @@ tests:
           - exp_labels: {severity: warning, job: kvctl, member: s3}
             exp_annotations:
               summary: Round trips between s3 and its peers are slow.
-              runbook: docs/operating/MONITORING.md#slow-disks-and-links
+              runbook: docs/operating/OPERATIONS.md#slow-disks-and-links
 
   - name: requests are slow if 2 % take long, but not if 0.5 % or only administrative ones do
     interval: 1m
