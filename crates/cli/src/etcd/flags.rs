@@ -73,7 +73,7 @@ pub(super) static HONORED: &[Group] = &[
     honored(&[("initial-cluster-token", Text)], "`cluster`"),
     honored(
         &[("discovery-srv", Text), ("discovery-srv-name", Text)],
-        "one `[[server]]` for each SRV record",
+        "one `[[server]]` for each SRV record; the records are read only at the first start",
     ),
     honored(
         &[
@@ -91,7 +91,11 @@ pub(super) static HONORED: &[Group] = &[
         ],
         "one `[[server]]` for each member that registers with the discovery service",
     ),
-    honored(&[("force-new-cluster", Bool)], "runs `kvctl recover` once before the start"),
+    honored(
+        &[("force-new-cluster", Bool)],
+        "runs `kvctl recover` before the start; has no further effect until the server has \
+         started once without the flag",
+    ),
     honored(&[("heartbeat-interval", Integer)], "`[raft] heartbeat`; at least 10 ms"),
     honored(&[("election-timeout", Integer)], "`[raft] election`, from this value to twice that"),
     honored(&[("unsafe-no-fsync", Bool)], "`[raft] fsync = \"unsafe-never\"`"),
@@ -104,7 +108,7 @@ pub(super) static HONORED: &[Group] = &[
     honored(&[("max-txn-ops", Integer)], "`[http] txn_ops`, up to 100,000"),
     honored(
         &[("auto-compaction-mode", Text), ("auto-compaction-retention", Text)],
-        "`[history] age` or `revisions`; by default, `compaction = \"clients\"`",
+        "`[history] age` or `revisions`; without a retention, `compaction = \"clients\"`",
     ),
     honored(&[("watch-progress-notify-interval", Duration)], "`[http] watch_progress`"),
     honored(
@@ -117,13 +121,20 @@ pub(super) static HONORED: &[Group] = &[
     honored(&[("cors", Text)], "`[http] cors`; without it, other origins are refused"),
     honored(&[("bcrypt-cost", Integer)], "`[auth] bcrypt_cost`; at least 10"),
     honored(&[("cert-file", Text), ("key-file", Text)], "`[tls] cert` and `key`"),
-    honored(&[("trusted-ca-file", Text)], "`[tls] client_ca`"),
-    honored(&[("client-cert-auth", Bool)], "`[tls] cn_is_user`"),
+    honored(
+        &[("trusted-ca-file", Text)],
+        "`[tls] client_ca`; clients must present a certificate that this CA has signed",
+    ),
+    honored(
+        &[("client-cert-auth", Bool)],
+        "`[tls] cn_is_user`; clients must present a certificate, whose common name is their user; \
+         without `--trusted-ca-file`, the system's CAs are trusted",
+    ),
     honored(&[("client-crl-file", Text)], "`[tls] client_crl`"),
     honored(&[("client-cert-allowed-hostname", Text)], "`[tls] allowed_hosts`"),
     honored(
         &[("client-cert-allowed-cn", Text)],
-        "`[tls] allowed_cns`; etcd has it only in its file",
+        "`[tls] allowed_cns`; etcd has this setting only in its configuration file",
     ),
     honored(&[("auto-tls", Bool)], "`[tls] mode = \"auto\"`"),
     honored(&[("peer-cert-file", Text), ("peer-key-file", Text)], "`[tls.peer] cert` and `key`"),
@@ -147,10 +158,14 @@ pub(super) static HONORED: &[Group] = &[
         &[("tls-min-version", Text), ("tls-max-version", Text)],
         "`[tls] min_version` and `max_version`",
     ),
-    honored(&[("cipher-suites", Text)], "`[tls] cipher_suites`: those that kvctl supports"),
+    honored(
+        &[("cipher-suites", Text)],
+        "`[tls] cipher_suites`; if kvctl supports none of the listed suites, it accepts only TLS \
+         1.3",
+    ),
     honored(
         &[("auth-token", Text), ("auth-token-ttl", Integer)],
-        "the keys of `[auth]`; `token_ttl` is 5 minutes by default",
+        "the token and JWT settings of `[auth]`; `token_ttl` is 5 minutes by default",
     ),
     honored(&[("metrics", Text)], "`extensive` sets `[http] grpc_histograms`"),
     honored(
@@ -173,21 +188,19 @@ pub(super) static HONORED: &[Group] = &[
             ("compact-hash-check-time", Duration),
             ("experimental-compact-hash-check-enabled", Bool),
         ],
-        "`[node] compare_every` and `alarm_on_mismatch`, as does the gate `CompactHashCheck`",
+        "`[node] compare_every` and `alarm_on_mismatch`",
     ),
-    honored(
-        &[("experimental-initial-corrupt-check", Bool)],
-        "`[node] exit_on_initial_mismatch`, as does the gate `InitialCorruptCheck`",
-    ),
+    honored(&[("experimental-initial-corrupt-check", Bool)], "`[node] exit_on_initial_mismatch`"),
     honored(
         &[("feature-gates", Text), ("experimental-set-member-localaddr", Bool)],
-        "`SetMemberLocalAddr` is `[node] dial_from_addr`; gates not named above are ignored",
+        "`SetMemberLocalAddr` sets `[node] dial_from_addr`; `CompactHashCheck` and \
+         `InitialCorruptCheck` enable the two checks above; other gates are ignored",
     ),
     honored(&[("log-level", Text), ("log-format", Text)], "the same options of `kvctl serve`"),
     honored(&[("log-outputs", Text), ("log-output", Text)], "`stderr`, `stdout` or files"),
     honored(
         &[("enable-log-rotation", Bool), ("log-rotation-config-json", Text)],
-        "rotates those files; the names of backups always have the time in UTC",
+        "rotates the log files; the time in the name of a rotated file is always UTC",
     ),
 ];
 
@@ -204,7 +217,7 @@ pub(super) static IGNORED: &[Group] = &[
             ("experimental-stop-grpc-service-on-defrag", Bool),
             ("experimental-txn-mode-write-with-shared-buffer", Bool),
         ],
-        "internal: kvctl does not use bbolt",
+        "kvctl does not use bbolt",
     ),
     ignored(
         &[
@@ -214,23 +227,20 @@ pub(super) static IGNORED: &[Group] = &[
             ("max-snapshots", Integer),
             ("max-wals", Integer),
         ],
-        "internal: etcd's log and snapshot files; kvctl removes its old files automatically",
+        "kvctl writes Raft snapshots and removes old files automatically",
     ),
     ignored(
         &[
             ("experimental-enable-lease-checkpoint", Bool),
             ("experimental-enable-lease-checkpoint-persist", Bool),
         ],
-        "harmless: leases always have checkpoints",
+        "lease checkpoints are always enabled",
     ),
     ignored(
         &[("strict-reconfig-check", Bool)],
-        "harmless: kvctl refuses only a removal after which the cluster would have no quorum",
+        "kvctl always refuses a removal that would leave the cluster without a quorum",
     ),
-    ignored(
-        &[("max-learners", Integer)],
-        "harmless: learners are limited only by the 64 members of a cluster",
-    ),
+    ignored(&[("max-learners", Integer)], "only the total number of members is limited"),
     ignored(
         &[
             ("pre-vote", Bool),
@@ -239,29 +249,29 @@ pub(super) static IGNORED: &[Group] = &[
             ("raft-write-timeout", Duration),
             ("experimental-wait-cluster-ready-timeout", Duration),
         ],
-        "internal: the peer protocol and its timeouts",
+        "kvctl has its own peer protocol",
     ),
     ignored(
         &[("client-cert-file", Text), ("client-key-file", Text)],
-        "internal: kvctl's gateway does not connect to its own server",
+        "kvctl's gateway does not connect to its own server",
     ),
-    ignored(&[("self-signed-cert-validity", Integer)], "harmless: the certificate never expires"),
-    ignored(&[("enable-pprof", Bool)], "internal: Go's runtime"),
+    ignored(&[("self-signed-cert-validity", Integer)], "a self-signed certificate never expires"),
+    ignored(&[("enable-pprof", Bool)], "kvctl is not written in Go"),
     ignored(
         &[("logger", Text), ("debug", Bool), ("log-package-levels", Text)],
-        "internal: Go's logging libraries",
+        "kvctl does not use Go's logging libraries",
     ),
     ignored(
         &[("downgrade-check-time", Duration), ("next-cluster-version-compatible", Bool)],
-        "internal: etcd's own versions",
+        "kvctl does not use etcd's cluster versions",
     ),
     ignored(
         &[("enable-v2", Bool), ("experimental-enable-v2v3", Text), ("v2-deprecation", Text)],
-        "internal: the v2 API",
+        "kvctl has no v2 API",
     ),
     ignored(
         &[("discovery-keepalive-time", Duration), ("discovery-keepalive-timeout", Duration)],
-        "harmless: discovery keeps no connection open",
+        "discovery keeps no connection open",
     ),
     ignored(
         &[
@@ -273,7 +283,7 @@ pub(super) static IGNORED: &[Group] = &[
             ("proxy-refresh-interval", Integer),
             ("proxy-write-timeout", Integer),
         ],
-        "internal: v2 discovery and the v2 proxy",
+        "kvctl has no v2 discovery and no v2 proxy",
     ),
 ];
 

@@ -147,7 +147,7 @@ pub async fn unfence(options: &Options, flags: &dyn Flags) -> Result<String, Err
     }
     if !directory.is_fenced() {
         return match directory.has_database() {
-            true => Ok(format!("{member} is not fenced, and etcd can start on it")),
+            true => Ok(format!("{member} has no guard file, so etcd can start on it")),
             false => Err(Error::NoData(directory.member)),
         };
     }
