@@ -4,8 +4,8 @@
 //!
 //! `cargo bench -p benches` runs the benches that criterion times. The program `report` takes turns
 //! between ours and the floor in short slices, in one process and one directory, and prints the
-//! ratios; docs/reference/COMPONENT_BENCHMARKS.md explains them. A comparison with other systems,
-//! which needs them as dependencies, is a workspace of its own in `peers/`.
+//! ratios; benches/README.md explains them. A comparison with other systems, which needs them as
+//! dependencies, is a workspace of its own in `peers/`.
 //!
 //! [`floor`] holds the floors, [`log`] the log put to the same work, [`nodes`] the protocol
 //! without anything around it, [`memory`] a disk that costs nothing. [`measure`] takes turns and

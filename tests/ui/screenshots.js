@@ -179,7 +179,6 @@ async function clients() {
     if (number % 10 === 0) await put("app/workers/worker-7", "10.0.4.17");
   }
   await page.getByText("jobs/queue/").first().waitFor();
-  await save("clients");
   await saveInBothWidths("clients");
 }
 
