@@ -16,7 +16,7 @@ const TLS_TABLES: &str = "[tls]\ncert = 'own.crt'\nkey = 'own.key'\nca = 'ca.crt
     client_ca = 'ca.crt'\ncrl = 'crl.pem'\n[tls.client]\ncert = 'own.crt'\nkey = 'own.key'\n";
 
 fn plaintext_config() -> String {
-    manual::blocks("Create the certificates").remove(0).text
+    manual::SERVERS.to_owned()
 }
 
 fn install(site: &Site, machine: u8, name: &str, pair: &Pair) {

@@ -1,6 +1,5 @@
 //! Tests TLS and auth with real servers, each on a host and in a directory of its own. The tests
-//! set up their clusters with the commands of `docs/operating/SECURITY.md`. `permissions` tests
-//! authorization.
+//! run the examples of `docs/operating/SECURITY.md`. `permissions` tests authorization.
 
 mod certificates;
 mod exposure;

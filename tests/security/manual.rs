@@ -1,13 +1,29 @@
-//! Runs the examples of `docs/operating/SECURITY.md` on a site. They are written as those of the
-//! other pages; see `tests/servers/manual/session.rs`.
+//! Runs the examples of `docs/operating/SECURITY.md` on a site, and sets up the cluster that they
+//! need. `tests/harness/transcript.rs` describes the format of examples.
 
-use crate::network::Network;
-use crate::site::Site;
 use tidy::{Block, Page};
 use verify::cluster::TEST_ELECTION;
+use verify::transcript::Transcript;
 
-/// Printed after each command that succeeds.
-const SEPARATOR: &str = "<<<end of command>>>";
+use crate::network::{HOSTS, Network};
+use crate::site::{ADMIN, Site};
+
+/// The servers of the manual, without TLS.
+pub(crate) const SERVERS: &str = r#"cluster = "config"
+server = [
+    { id = "s1", addr = "10.0.0.1:10000", http = "10.0.0.1:2379" },
+    { id = "s2", addr = "10.0.0.2:10000", http = "10.0.0.2:2379" },
+    { id = "s3", addr = "10.0.0.3:10000", http = "10.0.0.3:2379" },
+]
+"#;
+
+/// The paths of the package, and what stands for them in the directory of a host.
+const PATHS: [(&str, &str); 4] = [
+    ("/etc/kvctl/cluster.toml", "kv.toml"),
+    ("/etc/kvctl", "."),
+    ("/etc/default/kvctl", "kvctl.default"),
+    ("/var/lib/kvctl", "data"),
+];
 
 pub(crate) fn page() -> Page {
     Page::read("docs/operating/SECURITY.md")
@@ -31,61 +47,53 @@ pub(crate) fn follow(site: &Site, title: &str) {
     run(site, &blocks(title));
 }
 
-/// A site on loopback whose machines have the manual's configuration and certificates.
+/// Runs the commands in one shell, and compares their output with the page.
+pub(crate) fn run(site: &Site, blocks: &[Block]) {
+    let outcome = Transcript::new(&page().path, blocks).and_then(|transcript| {
+        let run = site.sh(&with_local_paths(&transcript.script()));
+        transcript.check(&run.stdout, &run.stderr)
+    });
+    outcome.unwrap_or_else(|failure| panic!("{failure}"));
+}
+
+fn with_local_paths(script: &str) -> String {
+    let script = PATHS.iter().fold(script.to_owned(), |it, (path, local)| it.replace(path, local));
+    let is_outside = script.contains("/etc/") || script.contains("/var/");
+    assert!(!is_outside, "a path would be outside of the site:\n{script}");
+    script
+}
+
+/// Gives the three servers a configuration with mutual TLS and their certificates, with the script
+/// `push.sh` of `docs/operating/INSTALL.md`.
+pub(crate) fn create_certificates(site: &Site) {
+    let blocks = Page::read("docs/operating/INSTALL.md").blocks();
+    let push = blocks.iter().find(|block| block.marker == "file: push.sh").unwrap();
+    site.write(ADMIN, "push.sh", &with_local_paths(&push.text));
+    site.write(ADMIN, "kv.toml", SERVERS);
+    (1..=HOSTS).for_each(|host| site.write(host, "kvctl.default", "KVCTL_ID=s1\n"));
+    site.ok("kvctl cert init >> kv.toml; for n in 1 2 3; do sh push.sh s$n 10.0.0.$n; done");
+}
+
+/// A site on loopback whose machines have the configuration and the certificates.
 pub(crate) fn site_with_certificates() -> Site {
     let site = Site::new(Network::loopback());
-    follow(&site, "Create the certificates");
+    create_certificates(&site);
     site
 }
 
-/// The running cluster at the end of the manual's setup.
+/// A running cluster with TLS, auth, the key `app/port` and the read-only user `ana`.
 pub(crate) fn secured_site() -> Site {
     let mut site = site_with_certificates();
     site.reconfigure("[tls]\n", &format!("[raft]\n{TEST_ELECTION}\n[tls]\n"));
     site.start_all();
-    site.ok("kvctl set app/port 8081");
     follow(&site, "Enable auth");
     follow(&site, "Add a read-only user");
     site
 }
 
-/// Runs the commands in one shell, and compares their output with the page.
-pub(crate) fn run(site: &Site, blocks: &[Block]) {
-    let steps = steps(blocks);
-    let script = steps
-        .iter()
-        .map(|(command, _)| format!("{command}\n[ $? = 0 ] || exit 1\necho '{SEPARATOR}'\n"));
-    let run = site.sh(&script.collect::<String>());
-    let outputs: Vec<&str> = run.stdout.split(SEPARATOR).map(str::trim).collect();
-    for (at, ((command, shown), output)) in steps.iter().zip(&outputs).enumerate() {
-        assert!(at + 1 < outputs.len(), "`{command}` failed:\n{output}\n{}", run.stderr);
-        assert!(matches(shown.trim(), output), "`{command}` printed\n{output}\nand not\n{shown}");
-    }
-}
-
-/// Each command with its output.
-fn steps(blocks: &[Block]) -> Vec<(String, String)> {
-    let mut steps: Vec<(String, String)> = Vec::new();
-    for block in blocks.iter().filter(|block| !block.marker.starts_with("not run: ")) {
-        if let Some(name) = block.marker.strip_prefix("file: ") {
-            steps.push((format!("cat > {name} <<'END'\n{}END", block.text), String::new()));
-        } else if !["toml", "rust"].contains(&block.language.as_str()) {
-            assert!(block.text.starts_with("$ "), "line {}: untested block", block.line);
-            for line in block.text.lines() {
-                match line.strip_prefix("$ ") {
-                    Some(command) => steps.push((command.to_owned(), String::new())),
-                    None => steps.last_mut().unwrap().1.extend([line, "\n"]),
-                }
-            }
-        }
-    }
-    steps
-}
-
-/// Whether `output` equals `shown`, in which `...` matches any text.
-fn matches(shown: &str, output: &str) -> bool {
-    let Some((first, rest)) = shown.split_once("...") else { return shown == output };
-    output.strip_prefix(first).is_some_and(|output| {
-        (0..=output.len()).filter_map(|at| output.get(at..)).any(|tail| matches(rest, tail))
-    })
+/// Adds the server s4, which is in no configuration file.
+pub(crate) fn add_member(site: &mut Site) {
+    site.ok("kvctl cert issue --server s4 --host 10.0.0.4; sh push.sh s4 10.0.0.4");
+    site.serve(4, "--id s4 --config kv.toml --join 10.0.0.1:10000 --addr 10.0.0.4:10000");
+    site.ok("kvctl member add s4 10.0.0.4:10000");
 }

@@ -52,7 +52,7 @@ pub(crate) fn members_join_move_and_are_replaced_with_tls_and_auth() {
 
     let add = "kvctl --cert certs/ana.crt --key certs/ana.key member add s4 10.0.0.4:10000";
     site.sh(add).expect_code(15);
-    manual::follow(&site, "Add a member");
+    manual::add_member(&mut site);
     expect_member(&site, 4);
     load.finish(&site);
 }

@@ -18,10 +18,10 @@ pub(crate) fn a_plaintext_cluster_moves_to_tls_without_a_failed_write() {
     let [first, second] = settings[..] else { panic!("the manual has {settings:?}") };
 
     let mut site = Site::new(Network::loopback());
-    site.configure(&manual::blocks("Create the certificates")[0].text);
+    site.configure(manual::SERVERS);
     site.start_all();
     let plaintext = Load::plaintext(&site);
-    manual::follow(&site, "Create the certificates");
+    manual::create_certificates(&site);
     let roll = |site: &mut Site, loads: &[&Load]| {
         for host in 1..=3 {
             site.restart(host);
@@ -152,7 +152,7 @@ pub(crate) fn a_reloaded_crl_closes_the_connection_of_a_revoked_client() {
     let mut site = manual::site_with_certificates();
     site.ok("kvctl cert issue --client ana");
     manual::follow(&site, "Revocation");
-    site.reconfigure("[tls]\n", "[tls]\ncrl = 'certs/crl.pem'\n");
+    site.reconfigure("[tls]\n", "[tls]\ncrl = 'certs/ca.crl'\n");
     site.start_all();
     let get = "kvctl --cert certs/ana.crt --key certs/ana.key get ready";
     site.sh(get).expect_text(6, "been revoked");

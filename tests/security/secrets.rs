@@ -170,7 +170,7 @@ fn outdate_s3(site: &Site, kvctl: &str) {
 
 pub(crate) fn without_tls_the_recording_shows_all_secrets() {
     let mut site = Site::new(Network::loopback());
-    site.configure(&manual::blocks("Create the certificates")[0].text);
+    site.configure(manual::SERVERS);
     let Observed { addr, http, token, .. } = observe(&mut site, None);
     let (addr, http) = (addr.streams().concat(), http.streams().concat());
     let [first, second, wrong, etcd, _] = PASSWORDS;

@@ -1,4 +1,4 @@
-//! The manual from an empty directory to its end, and the rule for addresses beyond loopback.
+//! Every example of the page on security, and the rule for addresses beyond loopback.
 
 use std::collections::BTreeSet;
 use std::os::unix::fs::PermissionsExt;
@@ -12,14 +12,15 @@ use crate::probe::{Listener, Probe, Tls};
 use crate::site::{ADMIN, Site};
 
 pub(crate) fn every_command_of_the_manual_works_across_network_namespaces() {
-    let site = Site::new(Network::namespaces());
-    assert_eq!(site.ok("ls -A"), "");
+    let mut site = Site::new(Network::namespaces());
     let namespaces = site.ok("for n in 0 1 2 3; do ssh 10.0.0.$n readlink /proc/self/ns/net; done");
     assert_eq!(namespaces.lines().collect::<BTreeSet<_>>().len(), 4);
 
+    manual::create_certificates(&site);
+    site.start_all();
     let mut setup = manual::page().blocks();
-    let clients = manual::blocks("Clients")[0].line;
-    let rest = setup.split_off(setup.partition_point(|block| block.line < clients));
+    let logins = manual::blocks("Logins and tokens")[0].line;
+    let rest = setup.split_off(setup.partition_point(|block| block.line < logins));
     manual::run(&site, &setup);
     for host in 1..=3 {
         let files = site.ok(&format!("ssh 10.0.0.{host} ls certs"));
@@ -40,6 +41,8 @@ pub(crate) fn every_command_of_the_manual_works_across_network_namespaces() {
     assert_eq!(site.status("").matches("certificate expires").count(), 3);
 
     manual::run(&site, &rest);
+    site.ok("KVCTL_PASSWORD=battery-staple kvctl --user root user list");
+    manual::add_member(&mut site);
     assert_eq!(site.ok("kvctl -e 10.0.0.4:10000 get app/port"), "8081\n");
 }
 
@@ -101,8 +104,7 @@ pub(crate) fn a_full_server_completes_handshakes_except_for_grpc() {
 }
 
 pub(crate) fn the_tables_for_existing_authorities_are_valid() {
-    let servers = manual::blocks("Create the certificates").remove(0).text;
     for tables in manual::blocks("Existing certificate authorities") {
-        Config::parse(Path::new("kv.toml"), &format!("{servers}{}", tables.text)).unwrap();
+        Config::parse(Path::new("kv.toml"), &[manual::SERVERS, &tables.text].concat()).unwrap();
     }
 }

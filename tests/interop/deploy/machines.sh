@@ -1,15 +1,52 @@
 #!/usr/bin/env bash
 # The checks of the suite `package`. It boots the machines kv1, kv2 and kv3, installs the Debian
-# package on the first two and the archive on the third, and follows docs/operating/INSTALL.md.
+# package on the first two and the archive on the third, and follows INSTALL.md and BACKUP.md
+# in docs/operating.
 # shellcheck disable=SC2016 # The machines' shells expand the commands.
 set -euo pipefail
 # shellcheck source=tests/interop/deploy/boot.sh
 . "$(dirname "$0")/boot.sh"
 
-# documented HEADING: prints the first shell block under that heading of the manual.
+# section HEADING: prints the text of the manual between that heading and the next one.
+section() {
+    awk -v heading="$1" '
+        FNR == 1 || /^##+ / { inside = substr($0, length($1) + 2) == heading; next }
+        inside { print }' "$REPOSITORY"/docs/operating/{INSTALL,BACKUP}.md
+}
+
+# documented HEADING: prints the first shell block of that section.
 documented() {
-    awk -v heading="## $1" '$0 == heading { found = 1 } found && /^```$/ { if (block) exit }
-        block { print } found && /^```sh$/ { block = 1 }' "$REPOSITORY/docs/operating/INSTALL.md"
+    local block
+    block=$(section "$1" | awk '/^```$/ { inside = 0 } inside { print }
+        /^```sh$/ { inside = ++blocks == 1 }')
+    # The caller is a command substitution, so the error must be part of the script.
+    echo "${block:-"echo 'the manual has no commands under $1' >&2; exit 1"}"
+}
+
+# transcript HEADING: prints a script that saves the files of that section and runs its commands, in
+# the format of tests/harness/transcript.rs. The machines' host names replace the addresses.
+transcript() {
+    section "$1" | awk '
+        /^<!-- file: / { file = $3 }
+        /^```$/ { if (file) print "END"; file = language = ""; next }
+        /^```/ { language = substr($0, 4); if (file) print "cat >" file " <<\047END\047"; next }
+        language && file { print }
+        language == "console" && (sub(/^\$ /, "") || /^  /) { print }' |
+        sed -E 's/10\.0\.0\.([0-9]|\$n)/kv\1.internal/g'
+}
+
+# Gives the workstation kvctl, and an ssh that runs its command as root on a machine.
+set_up_workstation() {
+    mkdir "$work/admin" "$work/bin"
+    cd "$work/admin"
+    ln -s "$KVCTL_BIN" "$work/bin/kvctl"
+    {
+        echo '#!/usr/bin/env bash'
+        declare -p init
+        declare -f on
+        echo 'on "${1//[!0-9]/}" "sudo() { \"\$@\"; }; ${*:2}"'
+    } >"$work/bin/ssh"
+    chmod +x "$work/bin/ssh"
 }
 
 install_kvctl() {
@@ -37,20 +74,16 @@ sample_configuration_runs_one_server() {
 
 start_cluster() {
     local n
-    mkdir "$work/admin"
-    cd "$work/admin"
-    sed -n '/^```toml$/,/^```$/{/^```$/q; /^```/!p}' \
-        "$REPOSITORY/docs/operating/INSTALL.md" >cluster.toml
-    "$KVCTL_BIN" --config cluster.toml cert init >/dev/null
-    "$KVCTL_BIN" --config cluster.toml cert issue --client backup
+    set_up_workstation
+    PATH=$work/bin:$PATH KVCTL_TIMEOUT=60s bash -euo pipefail -c "$(transcript "Deploy a cluster")"
     for n in 1 2 3; do
-        tar -c cluster.toml certs/ca.crt certs/s$n.* | on $n 'tar -x -C /tmp'
-        on $n "cd /tmp; $(documented systemd | sed "s/\bs1\b/s$n/g")"
+        on $n 'grep -x "cluster_exists = true" /etc/kvctl/cluster.toml
+            test ! -e /etc/kvctl/certs/ca.key -a ! -e /etc/kvctl/certs/root.key'
     done
-    admin health --wait
     admin set ana 4
     # The restrictions of the unit must not hide the process metrics.
-    curl -fsS http://kv1.internal:2381/metrics | grep '^process_resident_memory_bytes [1-9]'
+    curl -fsS --cacert certs/ca.crt --cert certs/root.crt --key certs/root.key \
+        https://kv1.internal:2379/metrics | grep '^process_resident_memory_bytes [1-9]'
     admin user add root --no-password
     admin user grant-role root root
     admin auth enable
@@ -58,7 +91,7 @@ start_cluster() {
 
 # admin ARGUMENT...: runs kvctl on the administrator's workstation.
 admin() {
-    "$KVCTL_BIN" --config "$work/admin/cluster.toml" --timeout 60s "$@"
+    "$KVCTL_BIN" --config "$work/admin/kv.toml" --timeout 60s "$@"
 }
 
 pid_of_server() {
@@ -79,6 +112,7 @@ systemd_supervises_the_server() {
 
 backups_are_verified_and_rotated() {
     local n
+    admin cert issue --client backup
     admin user add backup --no-password
     admin user grant-role backup root
     for n in 1 3; do
@@ -86,7 +120,7 @@ backups_are_verified_and_rotated() {
         on $n "cd /tmp; $(documented "Scheduled backups")"
         on $n 'kvctl snapshot show /var/backups/kvctl/*.snapshot | grep ana'
     done
-    on 1 "cd /tmp; $(documented "Continuous backup")"
+    on 1 "cd /tmp; $(documented "Back up continuously")"
     eventually on 1 'kvctl backup extract /var/backups/kvctl-archive - | kvctl snapshot show - |
         grep ana'
     on 1 'systemctl disable --now kvctl-archive
