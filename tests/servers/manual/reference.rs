@@ -1,9 +1,10 @@
-//! Compares the manual's reference tables with the code.
+//! Generates the tables of CONFIGURATION.md and EVENTS.md from comments in the code, and compares
+//! LIMITS.md with the code. `operations/metrics.rs` generates the tables of METRICS.md.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
-use kvstore::config::{self, Config};
-use kvstore::server::EVENT_NAMES;
+use kvstore::config::{self, Config, Setting};
 use kvstore::store::{self, StoreLimits};
 use kvstore::wire::handshake;
 
@@ -15,67 +16,146 @@ fn rows(page: &Page) -> Vec<Vec<&str>> {
     rows.map(|row| row.trim_matches('|').split('|').map(str::trim).collect()).collect()
 }
 
-fn configurations(page: &Page) -> Vec<Config> {
-    let blocks = page.blocks().into_iter().filter(|block| block.language == "toml");
-    blocks.map(|block| Config::parse(Path::new(&page.path), &block.text).unwrap()).collect()
+/// A comment that starts with a tag, some names in backticks and a colon.
+struct Description {
+    names: Vec<String>,
+    text: String,
+    /// The code that follows, up to the next empty line or description, without whitespace.
+    code: String,
 }
 
-/// The event names and warning kinds that the code under `path` passes as literals.
-fn logged_names(path: &Path) -> Vec<String> {
-    if let Ok(entries) = std::fs::read_dir(path) {
-        return entries.flat_map(|entry| logged_names(&entry.unwrap().path())).collect();
+/// The lines of the product in the files whose paths start with one of these, without indentation.
+fn source_lines(paths: &[&str]) -> Vec<String> {
+    let files = tidy::text_files(&[".rs"]);
+    let files = files.iter().filter(|file| paths.iter().any(|it| file.path().starts_with(it)));
+    files.flat_map(|file| file.product_lines()).map(|(_, line)| line.trim().to_owned()).collect()
+}
+
+fn descriptions(lines: &[String], tag: &str) -> Vec<Description> {
+    fn comment(line: &str) -> Option<&str> {
+        line.strip_prefix("/// ").or(line.strip_prefix("// "))
     }
-    let text = std::fs::read_to_string(path).unwrap();
-    let product = text.split("#[cfg(test)]\nmod tests {").next().unwrap();
-    let code: String = product.split_whitespace().collect();
-    let calls = [".warn(", ".warn_of_start(", "Record::warning(", "::Info,", "::Warn,", "::Error,"];
-    let arguments = calls.iter().flat_map(|call| code.split(call).skip(1));
-    arguments.filter_map(|it| Some(it.strip_prefix('"')?.split_once('"')?.0.to_owned())).collect()
-}
-
-#[test]
-fn every_event_has_a_table_row() {
-    let page = Page::read("docs/reference/EVENTS.md");
-    let rows = rows(&page);
-    let crates = Path::new(env!("CARGO_MANIFEST_DIR")).join("../crates");
-    let newer = ["kvstore/src/server", "cli/src/commands"].map(|it| logged_names(&crates.join(it)));
-    let newer = newer.concat();
-    assert!(["http", "quota-reached"].iter().all(|name| newer.iter().any(|it| it == name)));
-    for name in EVENT_NAMES.into_iter().chain(newer.iter().map(String::as_str)) {
-        let has_row = rows.iter().any(|row| row[0].split(", ").any(|it| it == format!("`{name}`")));
-        assert!(has_row, "{name} is missing");
-    }
-}
-
-#[test]
-fn every_configuration_key_is_described() {
-    let page = Page::read("docs/reference/CONFIGURATION.md");
-    let rows = rows(&page);
-    for key in config::keys() {
-        let has_row = rows.iter().any(|row| row[0] == format!("`{key}`"));
-        let is_table = ["[", "[tls."].iter().any(|it| page.text.contains(&format!("{it}{key}]")));
-        assert!(has_row || is_table, "{key} is missing");
-    }
-}
-
-#[test]
-fn the_documented_defaults_are_the_defaults() {
-    let page = Page::read("docs/reference/CONFIGURATION.md");
-    let (shown, default) = (configurations(&page).remove(0), Config::default());
-    let next_to_page = Path::new("docs/reference").join(default.node.data.directory("s1"));
-    assert_eq!(shown.node.data.directory("s1"), next_to_page);
-    assert_eq!(shown.node.cluster_exists, default.node.cluster_exists);
-    assert_eq!((&shown.cluster, &shown.servers), (&default.cluster, &default.servers));
-    assert_eq!((&shown.raft, &shown.wal), (&default.raft, &default.wal));
-    assert_eq!((&shown.limits, shown.history), (&default.limits, default.history));
-
-    let example = page.blocks().remove(0).text;
-    for (key, value) in example.lines().filter_map(|line| line.split_once(" = ")) {
-        let is_row = |row: &&Vec<&str>| row[0] == format!("`{key}`") && row[1] != "required";
-        if let Some(row) = rows(&page).iter().find(is_row) {
-            assert_eq!(row[1], format!("`{value}`"), "the default of {key}");
+    let mut found: Vec<Description> = Vec::new();
+    for block in lines.split(String::is_empty) {
+        let first = found.len();
+        for run in block.chunk_by(|a, b| comment(a).is_some() == comment(b).is_some()) {
+            let text = Vec::from_iter(run.iter().filter_map(|line| comment(line))).join(" ");
+            let tagged = text.strip_prefix(tag).and_then(|it| it.strip_prefix('`'));
+            if let Some((names, text)) = tagged.and_then(|it| it.split_once("`: ")) {
+                let names = names.split("`, `").map(str::to_owned).collect();
+                found.push(Description { names, text: text.to_owned(), code: String::new() });
+            } else if let Some(open) = found[first..].last_mut() {
+                open.code.extend(run.iter().flat_map(|line| line.split_whitespace()));
+            }
         }
     }
+    found
+}
+
+/// The string literals in `code` that directly follow `prefix`.
+fn literals<'a>(code: &'a str, prefix: &'a str) -> impl Iterator<Item = &'a str> {
+    code.split(prefix).skip(1).filter_map(|it| Some(it.strip_prefix('"')?.split_once('"')?.0))
+}
+
+fn code_spans(names: impl IntoIterator<Item = impl AsRef<str>>) -> String {
+    Vec::from_iter(names.into_iter().map(|name| format!("`{}`", name.as_ref()))).join(", ")
+}
+
+/// The value of a setting as it is written in the file.
+fn default_of(setting: &Setting) -> String {
+    match setting.value.as_deref() {
+        None => "none".to_owned(),
+        Some(it) if it.parse::<u64>().is_ok() || it.parse::<bool>().is_ok() => format!("`{it}`"),
+        Some(text) => format!("`\"{text}\"`"),
+    }
+}
+
+#[test]
+fn the_configuration_reference_is_up_to_date() {
+    let mut page = Page::read("docs/reference/CONFIGURATION.md");
+    Config::parse(Path::new(&page.path), &page.blocks()[0].text).unwrap();
+
+    // A unit test of `Config::settings` checks that it has every key that the parser accepts.
+    let text = "cluster = 'c'\nserver = [{ id = 's1', addr = 'h:1' }]\n[tls]\nca = 'ca.crt'";
+    let mut settings = Config::parse(Path::new("kv.toml"), text).unwrap().settings(None);
+    settings.iter_mut().for_each(|it| it.name = it.name.replace(".s1.", "."));
+    let position = |name: &String| settings.iter().position(|it| it.name == *name);
+    let mut keys = descriptions(&source_lines(&["crates/kvstore/src/config/"]), "");
+    keys.sort_by_key(|key| position(&key.names[0]));
+    let described = keys.iter().flat_map(|key| &key.names).map(String::as_str);
+    let accepted = settings.iter().map(|it| it.name.as_str()).chain(["server.id"]);
+    assert_eq!(BTreeSet::from_iter(described), BTreeSet::from_iter(accepted));
+
+    let mut tables = BTreeMap::<&str, Vec<_>>::new();
+    for Description { names, text, .. } in &keys {
+        let defaults = names.iter().filter_map(position).map(|at| default_of(&settings[at]));
+        let defaults = Vec::from_iter(defaults).join(", ").replace("none, none", "none");
+        let (text, default) = text.split_once(" Default: ").unwrap_or((text, &defaults));
+        let table = names[0].rsplit_once('.').map_or("top level", |(table, _)| table);
+        let names = code_spans(names.iter().filter_map(|name| name.rsplit('.').next()));
+        let row = vec![names, default.trim_end_matches('.').to_owned(), text.to_owned()];
+        tables.entry(table).or_default().push(row);
+    }
+    for (table, rows) in tables {
+        page.set_table(table, &["Key", "Default", "Description"], &rows);
+    }
+    page.assert_up_to_date();
+}
+
+/// The levels that the code of an event names. `event(name)` takes its level from a `match`.
+fn levels(event: &Description, all_code: &str) -> String {
+    let named = |code: &str| -> Vec<String> {
+        let words = code.split("Level::").skip(1).map(|it| it.split(|c: char| !c.is_alphabetic()));
+        let words = words.filter_map(|mut it| it.next()).map(str::to_lowercase);
+        words.filter(|it| ["info", "warn", "error"].contains(&it.as_str())).collect()
+    };
+    let (levels, name) = (named(&event.code), format!("\"{}\"", event.names[0]));
+    if !levels.is_empty() {
+        return levels.join(", ");
+    }
+    if !event.code.contains(&format!("event({name})")) {
+        return "varies".to_owned();
+    }
+    let (_, arms) = all_code.split_once("letlevel=matchname{").unwrap();
+    let (arms, default) = arms.split_once("_=>").unwrap();
+    named(arms.split_once(&name).map_or(default, |(_, arm)| arm)).remove(0)
+}
+
+#[test]
+fn the_event_reference_is_up_to_date() {
+    let lines = source_lines(&[
+        "crates/kvstore/src/event/",
+        "crates/kvstore/src/server/",
+        "crates/cli/src/commands/serve.rs",
+        "crates/cli/src/etcd/",
+    ]);
+    let code = String::from_iter(lines.iter().flat_map(|line| line.split_whitespace()));
+    let [events, warnings] = ["Event ", "Warning "].map(|tag| {
+        let mut found = descriptions(&lines, tag);
+        found.sort_by(|a, b| a.names.cmp(&b.names));
+        found
+    });
+    let event_calls = ["event(", "::Info,", "::Warn,", "::Error,", "(level,"];
+    let warning_calls = [".warn(", ".warn_of_start(", "warning(", "|text|(", "warnings.push(("];
+    for (described, calls) in [(&events, event_calls), (&warnings, warning_calls)] {
+        for name in calls.iter().flat_map(|call| literals(&code, call)) {
+            let has_name = |it: &Description| it.names.iter().any(|it| it == name);
+            assert!(described.iter().any(has_name), "no comment describes {name}");
+        }
+        for (name, it) in described.iter().flat_map(|it| it.names.iter().map(move |n| (n, it))) {
+            assert!(it.code.contains(&format!("\"{name}\"")), "{name} is not below its comment");
+        }
+    }
+
+    let mut page = Page::read("docs/reference/EVENTS.md");
+    let rows = Vec::from_iter(events.iter().map(|it| {
+        let fields = code_spans(literals(&it.code, ".field("));
+        vec![code_spans(&it.names), levels(it, &code), fields, it.text.clone()]
+    }));
+    page.set_table("events", &["Event", "Level", "Fields", "Description"], &rows);
+    let rows = Vec::from_iter(warnings.into_iter().map(|it| vec![code_spans(it.names), it.text]));
+    page.set_table("warnings", &["Kind", "Description"], &rows);
+    page.assert_up_to_date();
 }
 
 #[test]

@@ -1,16 +1,15 @@
 //! Health checks and metrics.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::io::Write;
 use std::net::{SocketAddrV4, TcpStream};
 
 use serde_json::{Value, json};
-use verify::cluster::{Cluster, Server, eventually};
+use tidy::Page;
+use verify::cluster::{Cluster, Server, eventually, free_addresses};
 use verify::http::http2;
 
 use crate::http_cluster::{Gateway, LIMIT, base64, configured};
-
-const MANUAL: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/operating/MONITORING.md");
 
 /// The metrics listener of a server.
 fn probed(server: &Server) -> Gateway {
@@ -154,9 +153,8 @@ fn a_server_without_a_quorum_is_live_but_not_ready() {
 }
 
 #[test]
-fn metrics_follow_the_cluster_and_match_the_manual() {
-    let mut cluster =
-        with_listeners(3, "[http]\ngrpc_histograms = true\npublic_quota_metrics = true");
+fn metrics_follow_the_cluster() {
+    let mut cluster = with_listeners(3, "[http]\ngrpc_histograms = true");
     cluster.start_all();
     cluster.servers().iter().for_each(|server| Gateway::of(server).wait_until_healthy());
     let (follower, key) = (cluster.follower(), "private-key-name");
@@ -201,25 +199,66 @@ fn metrics_follow_the_cluster_and_match_the_manual() {
     });
     assert_eq!(sum(&metrics, "etcd_network_known_peers"), 3.0);
 
-    assert_eq!(grpc(Gateway::of(leader), "KV/Range"), Some(200));
-    assert_eq!(grpc(Gateway::of(leader), "Cluster/MemberPromote"), Some(200));
-    wait_for(leader, "/livez", 200);
-    set_quota(&cluster, "kvctl quota set q/ --keys 1 --bytes 1");
-    let text = eventually("a round trip", LIMIT, || {
-        Some(wait_for(leader, "/metrics", 200)).filter(|it| it.contains("follower_round_trip"))
-    });
+    let text = wait_for(leader, "/metrics", 200);
     assert!(!text.contains(key) && !text.contains(leader.data().to_str().unwrap()));
-    let types = text.lines().filter_map(|line| line.strip_prefix("# TYPE ")?.split(' ').next());
-    // Only a server with TLS has certificates, and only a full one has an alarm.
-    let served: BTreeSet<&str> = types
-        .chain(["kvctl_certificate_expiry_timestamp_seconds", "etcd_debugging_server_alarms"])
-        .collect();
-    let manual = std::fs::read_to_string(MANUAL).unwrap();
-    let rows = manual.lines().filter_map(|line| line.strip_prefix("| `")?.split(['`', '{']).next());
-    let is_metric = |name: &&str| {
-        ["etcd_", "grpc_", "kvctl_", "os_", "process_"].iter().any(|it| name.starts_with(it))
-    };
-    assert_eq!(rows.filter(is_metric).collect::<BTreeSet<_>>(), served);
+}
+
+/// Scrapes a leader and a backup. Some metrics exist only in a certain state, which this sets up.
+fn scrape_every_metric() -> String {
+    let extra = "[http]\ngrpc_histograms = true\npublic_quota_metrics = true\n\
+                 [tls]\nmode = 'off'\npeer.mode = 'auto'";
+    let mut cluster = with_listeners(3, extra);
+    cluster.start_all();
+    set_quota(&cluster, "kvctl quota set q/ --keys 1 --bytes 1");
+    let address = free_addresses(1)[0];
+    let backup = cluster.background(&format!("kvctl backup run archive --metrics {address}"));
+    backup.wait_for_text("wrote a base");
+    let alarm = json!({ "action": "ACTIVATE", "alarm": "NOSPACE", "memberID": 1 });
+    Gateway::of(cluster.server("s1")).call("/v3/maintenance/alarm", &alarm);
+    let server = eventually("the metrics of a leader", LIMIT, || {
+        let leader = cluster.server(&cluster.leader());
+        grpc(Gateway::of(leader), "KV/Range")?;
+        grpc(Gateway::of(leader), "Cluster/MemberPromote")?;
+        wait_for(leader, "/livez", 200);
+        let late = ["follower_round_trip", "peer_round_trip", "server_alarms"];
+        Some(wait_for(leader, "/metrics", 200)).filter(|it| late.iter().all(|n| it.contains(n)))
+    });
+    server + &Gateway { address }.get("/metrics").1
+}
+
+#[test]
+fn the_metrics_reference_is_up_to_date() {
+    // A metric belongs to the table of its first prefix in this list.
+    const PREFIXES: [&str; 9] = [
+        "kvctl_backup_",
+        "kvctl_",
+        "etcd_server_",
+        "etcd_network_",
+        "etcd_debugging_",
+        "etcd_",
+        "grpc_",
+        "process_",
+        "os_",
+    ];
+    let mut tables = BTreeMap::<&str, Vec<_>>::new();
+    for family in scrape_every_metric().split("# HELP ").skip(1) {
+        let lines = Vec::from_iter(family.lines());
+        let (name, help) = lines[0].split_once(' ').unwrap();
+        let kind = lines[1].rsplit(' ').next().unwrap();
+        let labels = lines[2].split(['{', ',']).filter_map(|it| it.split_once('='));
+        let labels = labels.filter(|(label, _)| *label != "le");
+        let labels = Vec::from_iter(labels.map(|(label, _)| format!("`{label}`"))).join(", ");
+        let prefix = PREFIXES.iter().find(|it| name.starts_with(**it)).expect(name);
+        let row = vec![format!("`{name}`"), kind.to_owned(), labels, help.to_owned()];
+        tables.entry(prefix).or_default().push(row);
+    }
+    let mut page = Page::read("docs/reference/METRICS.md");
+    for prefix in PREFIXES {
+        let mut rows = tables.remove(prefix).expect(prefix);
+        rows.sort_by_key(|row| row[0].replace('`', ""));
+        page.set_table(prefix, &["Metric", "Type", "Labels", "Description"], &rows);
+    }
+    page.assert_up_to_date();
 }
 
 #[test]

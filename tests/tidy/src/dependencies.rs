@@ -12,7 +12,10 @@ const MAY_USE: [(&str, &[&str]); 16] = [
     ("crates/kvhttp/", &["kvstore"]),
     ("crates/migration/", &["etcdfile", "kvhttp", "kvstore", "raft", "wal"]),
     ("crates/archive/", &["kvstore", "raft"]),
-    ("crates/cli/", &["archive", "etcdfile", "kvhttp", "kvstore", "migration", "raft", "wal"]),
+    (
+        "crates/cli/",
+        &["archive", "etcdfile", "kvhttp", "kvstore", "migration", "raft", "tidy", "wal"],
+    ),
     // Some benches put whole clusters to work, with the harness that the suites have.
     ("benches/", &["kvctl", "kvstore", "raft", "verify", "wal"]),
     ("tests/", &["kvctl", "kvhttp", "kvstore", "model", "raft", "tidy", "wal"]),

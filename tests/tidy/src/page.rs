@@ -1,4 +1,4 @@
-//! Splits a Markdown page into its prose and its fenced code blocks.
+//! Splits a Markdown page into its prose and its fenced code blocks, and updates generated pages.
 
 use crate::repository;
 
@@ -23,6 +23,9 @@ pub struct Block {
 }
 
 impl Page {
+    /// The command that regenerates the pages of `docs/reference`.
+    pub const UPDATE: &str = "UPDATE_DOCS=1 cargo test --workspace reference";
+
     /// Reads the file at this path, relative to the repository.
     pub fn read(path: &str) -> Page {
         let text = std::fs::read_to_string(repository().join(path));
@@ -59,5 +62,29 @@ impl Page {
             previous = text.trim();
         }
         blocks
+    }
+
+    /// Replaces the table below the line `<!-- table: NAME -->`.
+    pub fn set_table(&mut self, name: &str, header: &[&str], rows: &[Vec<String>]) {
+        let marker = format!("<!-- table: {name} -->\n");
+        let start = self.text.find(&marker).unwrap_or_else(|| panic!("no {marker}")) + marker.len();
+        let old = self.text[start..].split_inclusive('\n').take_while(|it| it.starts_with('|'));
+        let end = start + old.map(str::len).sum::<usize>();
+        let mut table = format!("| {} |\n{}|\n", header.join(" | "), "|---".repeat(header.len()));
+        table.extend(rows.iter().map(|cells| format!("| {} |\n", cells.join(" | "))));
+        self.text.replace_range(start..end, &table);
+    }
+
+    /// Panics if the file differs from this text. With `UPDATE_DOCS`, it rewrites the file instead.
+    pub fn assert_up_to_date(&self) {
+        let Page { path, text } = self;
+        let file = Page::read(path).text;
+        if file == *text {
+            return;
+        }
+        let line = 1 + file.lines().zip(text.lines()).take_while(|(old, new)| old == new).count();
+        let may_write = std::env::var_os("UPDATE_DOCS").is_some();
+        assert!(may_write, "{path} is out of date at line {line}; run: {}", Page::UPDATE);
+        std::fs::write(repository().join(path), text).unwrap();
     }
 }

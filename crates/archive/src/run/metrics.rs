@@ -82,7 +82,11 @@ impl Metrics {
         let count = |counter: &AtomicU64| counter.load(Relaxed).to_string();
         let Archive { failed_requests, written_bytes, .. } = &*self.archive;
         let metrics = [
-            ("age_seconds", "The age of the latest restorable moment.", age(&self.current_ms)),
+            (
+                "age_seconds",
+                "The time since the archive last had every change; infinite without a base.",
+                age(&self.current_ms),
+            ),
             ("base_age_seconds", "The age of the newest base.", age(&self.base_ms)),
             ("revision", "The latest restorable revision.", count(&self.revision)),
             ("gaps_total", "The gaps that this process has recorded.", count(&self.gaps)),

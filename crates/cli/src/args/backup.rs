@@ -28,6 +28,36 @@ Examples:
 
 An archive has base snapshots and every change after them, so it can restore any moment.
 
+Credentials for S3, in the order in which they are tried:
+  --s3-credentials FILE, with AWS_PROFILE
+  --instance-role, optionally with AWS_EC2_METADATA_SERVICE_ENDPOINT
+  AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, optionally with AWS_SESSION_TOKEN
+  AWS_SHARED_CREDENTIALS_FILE, with AWS_PROFILE
+  AWS_WEB_IDENTITY_TOKEN_FILE and AWS_ROLE_ARN,
+    optionally with AWS_ROLE_SESSION_NAME and AWS_ENDPOINT_URL_STS
+  AWS_CONTAINER_CREDENTIALS_RELATIVE_URI, or AWS_CONTAINER_CREDENTIALS_FULL_URI
+    with AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE
+
+Other settings for S3:
+  region      AWS_REGION, AWS_DEFAULT_REGION or the profile's region; us-east-1 by default
+  endpoint    AWS_ENDPOINT_URL_S3, AWS_ENDPOINT_URL, AWS_VIRTUAL_HOSTED_STYLE_REQUEST
+  private CA  AWS_CA_BUNDLE
+  encryption  AWS_SERVER_SIDE_ENCRYPTION, AWS_SSE_KMS_KEY_ID, AWS_SSE_BUCKET_KEY_ENABLED;
+              or AWS_SSE_CUSTOMER_KEY_BASE64, which readers need too
+
+Google Cloud needs one of these, and GOOGLE_BASE_URL sets its endpoint:
+  GOOGLE_APPLICATION_CREDENTIALS
+  --instance-role
+
+Azure needs AZURE_STORAGE_CONNECTION_STRING, or AZURE_STORAGE_ACCOUNT with one of these:
+  AZURE_STORAGE_KEY or AZURE_STORAGE_SAS_TOKEN
+  AZURE_CLIENT_ID and AZURE_TENANT_ID, with AZURE_FEDERATED_TOKEN_FILE or AZURE_CLIENT_SECRET,
+    and optionally with AZURE_AUTHORITY_HOST
+  --instance-role, optionally with AZURE_CLIENT_ID and IDENTITY_ENDPOINT
+
+AZURE_STORAGE_ENDPOINT sets Azure's endpoint. All services follow ALL_PROXY, HTTPS_PROXY,
+HTTP_PROXY, NO_PROXY, SSL_CERT_FILE and SSL_CERT_DIR.
+
 Guide: kvctl help backup"
 )]
 pub(crate) struct BackupArgs {
@@ -133,7 +163,8 @@ Examples:
   kvctl backup extract /mnt/backup/kvctl before.snapshot --time '2026-12-27 14:05'
   kvctl backup extract s3://backups/kvctl before.db --time '10m ago' --format etcd
 
-Create a cluster from FILE with `kvctl snapshot restore`. A time without a zone is local.")]
+Create a cluster from FILE with `kvctl snapshot restore`. A time without a zone is local. The
+archive's times come from the clock of a server, so use --rev if the exact point matters.")]
 pub(crate) struct ExtractArgs {
     #[command(flatten)]
     pub(crate) archive: ArchiveArgs,

@@ -179,9 +179,11 @@ Examples:
   kvctl compact 1700
   kvctl compact 1700 --yes              # skip the confirmation prompt
 
-The leader compacts the history automatically, so manual compaction is needed only to free memory
-sooner. Current keys are not affected. Reads at REV or later still work; reads at earlier
-revisions exit with code 13. `kvctl status` shows the current revision. See `kvctl help history`.")]
+By default, the leader of `kvctl serve` compacts the history automatically. With etcd's flags, it
+does so only with --auto-compaction-retention, at the storage quota or on a full disk.
+
+Current keys are not affected. Reads at REV or later still work; reads at earlier revisions exit
+with code 13. `kvctl status` shows the current revision. See `kvctl help history`.")]
 pub(crate) struct CompactArgs {
     /// Oldest revision to keep
     #[arg(value_name = "REV", value_parser = clap::value_parser!(u64).range(1..))]

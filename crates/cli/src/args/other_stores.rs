@@ -31,7 +31,7 @@ const COMMANDS: [(&[&str], &str); 31] = [
     (&["move-leader", "step-down", "stepdown", "failover"], "kvctl leader transfer"),
     (&["save", "bgsave", "dump"], "kvctl snapshot save FILE"),
     (&["restore", "load"], "kvctl snapshot restore FILE --id ID, or kvctl import FILE"),
-    (&["defrag", "alarm"], "not needed: servers compact their logs automatically"),
+    (&["defrag", "alarm"], "use etcdctl at the HTTP address of a server"),
     (&["acl", "users", "roles", "login"], "kvctl help auth explains users and roles"),
     (&["server", "start", "agent", "run"], "kvctl serve --id ID, or kvctl etcd with etcd's flags"),
     (&["cli", "connect", "repl", "console"], "kvctl shell"),

@@ -68,8 +68,8 @@ Examples:
   kvctl snapshot show monday.snapshot app/
   kvctl snapshot restore monday.snapshot --data data/s1 --id s1
 
-A saved snapshot contains the entire state at one point in time. These commands also read a
-server's own snapshots, but only next to their value files. See `kvctl help backup`.
+A snapshot file contains the entire state at one point in time. These commands also read a
+server's Raft snapshots, but only next to their value files. See `kvctl help backup`.
 
 restore, show, inspect and verify also read the snapshots of etcd 3.4 and later."
 )]
@@ -128,6 +128,8 @@ Examples:
   kvctl snapshot save - | gzip > monday.snapshot.gz
   kvctl -e 127.0.0.1:10001 snapshot save old.snapshot --stale
   kvctl snapshot save last.db --data /var/lib/etcd --format etcd
+
+etcd and etcdutl can read the file only if you use --format etcd.
 
 The snapshot includes every write that was acknowledged before the command started. With --stale,
 it contains the local state of one server instead, and no leader is required.

@@ -119,6 +119,7 @@ pub(crate) fn serve(
     warnings.into_iter().for_each(|warning| logger.log(warning));
     if let Some(level) = server.level_hold {
         let message = format!("this server holds the feature level at {level}");
+        // Event `feature-level-hold`: The server starts with `KVCTL_HOLD_FEATURE_LEVEL`.
         let record = Record::new(Level::Info, "feature-level-hold", &message);
         logger.log(record.field("hold", u64::from(level.0)));
     }
@@ -146,6 +147,7 @@ pub(crate) fn serve(
         let is_awaited = is_etcd_json && !matches!(error, ServeError::Data { .. });
         if (is_awaited || *observer.has_listened.borrow()) && !TakenId::is_cause_of(&error) {
             let text = error.to_string();
+            // Event `fatal`: A running server exits because of an error.
             logger.log(Record::new(Level::Error, "fatal", &text).field("reason", text));
         }
         explain(error)
@@ -266,6 +268,7 @@ struct Observer {
 impl Observer {
     fn new(logger: &Logger, started_when: StartedWhen) -> Observer {
         let manager = ServiceManager::from_environment(started_when).unwrap_or_else(|text| {
+            // Warning `service-manager`: `NOTIFY_SOCKET` cannot be used.
             logger.log(Record::warning("service-manager", &text));
             None
         });
@@ -289,6 +292,7 @@ impl Observer {
                     logger.log(advice);
                 }
                 if readiness::wait(&handle).await {
+                    // Event `ready`: A server with etcd's flags can serve clients.
                     logger.log(Record::new(Level::Info, "ready", MESSAGE));
                     self.manager.iter().for_each(|manager| manager.on_ready(MESSAGE));
                 }

@@ -159,6 +159,7 @@ fn start(flags: Settings) -> Result<(), Failure> {
         join: translation.join_addresses(),
         log_output: log::output(&translation.settings)?,
         reword: Box::new(move |record| hints.reword(record)),
+        // Warning `etcd-flags`: Some of etcd's flags are ignored, or their values were adjusted.
         warnings: warnings.iter().map(|text| Record::warning("etcd-flags", text)).collect(),
         started_when: StartedWhen::Ready,
         turn_runner: None,

@@ -59,6 +59,8 @@ fn take_over(settings: &Settings, options: &Options) -> Result<bool, Failure> {
     let (translation, _) = translate(settings, &takeover.identity())?;
     let reporter = Reporter::new(&translation.args, log::output(settings)?);
     let progress = |step: Progress<'_>| match step {
+        // Event `takeover`: A step in the takeover of etcd's data. A warning says what the member
+        // waits for.
         Progress::Log(level, message) => reporter.log(Record::new(level, "takeover", message)),
         Progress::Listed(peer) => reporter.log(Record::peer_connected(peer)),
         Progress::Ready(status) => reporter.on_ready(status),

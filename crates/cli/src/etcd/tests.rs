@@ -2,7 +2,6 @@
 
 use std::collections::BTreeSet;
 use std::ffi::OsString;
-use std::path::Path;
 
 use kvstore::server::{ServeError, blocked_reason};
 use migration::names::{cluster_name, server_id};
@@ -394,26 +393,21 @@ fn table(heading: &str, groups: &[Group]) -> String {
 }
 
 #[test]
-fn the_manual_has_the_tables_of_flags() {
-    const UPDATE: &str = "UPDATE_DOCS=1 cargo test --workspace --lib tables_of_flags";
+fn the_reference_has_the_tables_of_flags() {
     let names: BTreeSet<&str> = flags::all().map(|flag| flag.name).collect();
     assert_eq!(names.len(), flags::all().count(), "a flag is listed twice");
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/reference/ETCD_FLAGS.md");
-    let file = std::fs::read_to_string(&path).unwrap();
-    let mut page = file.clone();
+    let mut page = tidy::Page::read("docs/reference/ETCD_FLAGS.md");
     for (heading, groups) in [
         ("| Flag | Setting |", flags::HONORED),
         ("| Flag | Reason |", flags::IGNORED),
         ("| Flag | Accepted value | Alternative |", flags::REFUSED),
     ] {
-        let start = page.find(heading).unwrap();
-        let end = page[start..].find("\n\n").map_or(page.len(), |at| start + at + 1);
-        page.replace_range(start..end, &table(heading, groups));
+        let text = &mut page.text;
+        let start = text.find(heading).unwrap();
+        let end = text[start..].find("\n\n").map_or(text.len(), |at| start + at + 1);
+        text.replace_range(start..end, &table(heading, groups));
     }
-    match std::env::var_os("UPDATE_DOCS") {
-        Some(_) => std::fs::write(&path, page).unwrap(),
-        None => assert!(page == file, "docs/reference/ETCD_FLAGS.md is out of date; run: {UPDATE}"),
-    }
+    page.assert_up_to_date();
 }
 
 fn with_own(flags: &str, variables: &[(&str, &str)]) -> Result<Translation, Failure> {

@@ -175,7 +175,8 @@ impl RequestCounts {
         }
         let series =
             times.iter().map(|(method, it)| (labels(*method, None), Sample::Histogram(it)));
-        out.many("grpc_server_handling_seconds", "The duration of gRPC calls.", series)
+        let help = "The duration of gRPC calls. It requires `grpc_histograms`.";
+        out.many("grpc_server_handling_seconds", help, series)
     }
 
     pub(super) fn encode(&self, out: &mut Families<'_>) -> fmt::Result {
@@ -226,9 +227,9 @@ impl Methods {
 
     fn encode_clients(&self, out: &mut Families<'_>) -> fmt::Result {
         let received = Counter(sum(self.all().map(|it| &it.received_bytes)));
-        out.one("etcd_network_client_grpc_received_bytes", "Bytes of requests.", received)?;
+        out.one("etcd_network_client_grpc_received_bytes", "Bytes of gRPC requests.", received)?;
         let sent = Counter(sum(self.all().map(|it| &it.sent_bytes)));
-        out.one("etcd_network_client_grpc_sent_bytes", "Bytes of responses.", sent)?;
+        out.one("etcd_network_client_grpc_sent_bytes", "Bytes of gRPC responses.", sent)?;
         let mut series = Vec::new();
         for (call_type, is_unary) in [("stream", false), ("unary", true)] {
             let calls = || self.all().filter(|it| (it.method.1 == "unary") == is_unary);
@@ -244,33 +245,35 @@ impl Methods {
                 series.push((labels, Counter(count)));
             }
         }
-        out.many("etcd_server_client_requests", "Calls by the version of the client.", series)
+        out.many("etcd_server_client_requests", "Calls of etcd's API, by client version.", series)
     }
 
     fn encode_durations(&self, out: &mut Families<'_>) -> fmt::Result {
-        let succeeded = |name| merged(self.named(name).iter().map(|it| &it.succeeded));
+        let succeeded = |name: &str| merged(self.named(name).iter().map(|it| &it.succeeded));
         let by_success = |name| {
             let failed = merged(self.named(name).iter().map(|it| &it.failed));
             [("true", succeeded(name)), ("false", failed)]
                 .map(|(success, times)| (("success", success.to_owned()), times))
         };
-        let help = "The duration of calls.";
         let requests =
             REQUEST_TYPES.map(|(name, label)| (("type", label.to_owned()), by_success(name)));
         let requests = requests.iter().flat_map(|(label, results)| {
             let used = results.iter().filter(|(_, times)| times.count() > 0);
             used.map(|(success, it)| (vec![success.clone(), label.clone()], Sample::Histogram(it)))
         });
+        let help = "The duration of key-value, lease and login calls.";
         out.many("etcd_server_request_duration_seconds", help, requests)?;
         let ranges = by_success("KV/Range");
         let ranges = ranges.iter().map(|(label, it)| (vec![label.clone()], Sample::Histogram(it)));
-        out.many("etcd_server_range_duration_seconds", help, ranges)?;
+        out.many("etcd_server_range_duration_seconds", "The duration of Range calls.", ranges)?;
         for (name, method) in [
-            ("etcd_mvcc_hash_duration_seconds", "Maintenance/Hash"),
-            ("etcd_mvcc_hash_rev_duration_seconds", "Maintenance/HashKV"),
-            ("etcd_disk_backend_snapshot_duration_seconds", "Maintenance/Snapshot"),
+            ("etcd_mvcc_hash_duration_seconds", "Hash"),
+            ("etcd_mvcc_hash_rev_duration_seconds", "HashKV"),
+            ("etcd_disk_backend_snapshot_duration_seconds", "Snapshot"),
         ] {
-            out.one(name, help, Sample::Histogram(&succeeded(method)))?;
+            let help = format!("The duration of successful {method} calls.");
+            let times = succeeded(&format!("Maintenance/{method}"));
+            out.one(name, &help, Sample::Histogram(&times))?;
         }
         Ok(())
     }
@@ -282,7 +285,7 @@ impl Methods {
         out.one(&name("successes"), "Promotions of learners.", Counter(successes))?;
         let failures = codes.filter(|(_, count)| *count > 0);
         let failures = failures.map(|(code, it)| (vec![("Reason", code.to_owned())], Counter(it)));
-        out.many(&name("failures"), "Failed promotions of learners.", failures)
+        out.many(&name("failures"), "Failed promotions, by gRPC status code.", failures)
     }
 }
 

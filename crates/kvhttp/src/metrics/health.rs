@@ -44,9 +44,12 @@ impl HealthCounts {
 
     pub(super) fn encode(&self, out: &mut Families<'_>) -> fmt::Result {
         let health = *lock(&self.health);
-        for (name, count) in [("success", health.passed), ("failures", health.failed)] {
+        for (name, result, count) in
+            [("success", "passed", health.passed), ("failures", "failed", health.failed)]
+        {
+            let help = format!("Requests for /health that {result}.");
             let name = format!("etcd_server_health_{name}{NO_SUFFIX}");
-            out.one(&name, "Requests for /health with this result.", Counter(count))?;
+            out.one(&name, &help, Counter(count))?;
         }
         let checks = lock(&self.checks).clone();
         let last =
@@ -56,7 +59,7 @@ impl HealthCounts {
             [("success", it.passed), ("error", it.failed)]
                 .map(|(status, count)| (labels(*name, Some(status)), Counter(count)))
         });
-        out.many("etcd_server_healthchecks", "The results of a check.", counts)
+        out.many("etcd_server_healthchecks", "The results of livez and readyz checks.", counts)
     }
 }
 

@@ -12,13 +12,14 @@ use super::family::Sample::{self, FloatGauge};
 pub(super) fn encode(out: &mut Families<'_>, metrics: &ServerMetrics) -> fmt::Result {
     let (own, report) = (metrics.server.as_str(), &metrics.latency);
     let sync = report.sync.unwrap_or_default().recent().as_secs_f64();
-    out.one("kvctl_wal_sync_recent_seconds", "The recent time of a sync.", FloatGauge(sync))?;
+    let help = "The median time of a log sync in the last 5 seconds with writes.";
+    out.one("kvctl_wal_sync_recent_seconds", help, FloatGauge(sync))?;
     let pending = FloatGauge(Duration::from_micros(report.sync_pending_us).as_secs_f64());
-    out.one("kvctl_wal_sync_pending_seconds", "The age of the sync in flight.", pending)?;
+    out.one("kvctl_wal_sync_pending_seconds", "The age of the sync in flight, or 0.", pending)?;
     let round_trips = report.round_trips.iter().map(|(id, latency)| {
         (vec![("follower", id.clone())], FloatGauge(latency.recent().as_secs_f64()))
     });
-    let help = "The recent round-trip time to a follower.";
+    let help = "The median round trip in the last 5 seconds. Only the leader reports it.";
     out.many("kvctl_follower_round_trip_seconds", help, round_trips)?;
 
     let findings = diagnose(&[(own, Some(report))]);
@@ -29,5 +30,7 @@ pub(super) fn encode(out: &mut Families<'_>, metrics: &ServerMetrics) -> fmt::Re
             findings.iter().any(|it| (it.server.as_deref(), it.cause) == (Some(id), cause));
         (vec![("member", id.to_owned()), ("cause", cause.name().to_owned())], Sample::flag(is_slow))
     });
-    out.many("kvctl_member_slow", "Whether a member's disk or link is slow.", series)
+    let help = "Whether a member has a slow_disk, which it reports itself, or a slow_link, which \
+                the leader reports.";
+    out.many("kvctl_member_slow", help, series)
 }

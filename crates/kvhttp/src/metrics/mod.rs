@@ -1,5 +1,6 @@
 //! `/metrics`, in the text format of Prometheus. A metric has etcd's name if it has the same
-//! meaning there, so that existing dashboards and alerts work.
+//! meaning there, so that existing dashboards and alerts work. The help texts are also the
+//! descriptions in `docs/reference/METRICS.md`.
 
 mod calls;
 mod family;

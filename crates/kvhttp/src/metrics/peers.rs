@@ -15,11 +15,16 @@ pub(super) fn encode(out: &mut Families<'_>, metrics: &ServerMetrics) -> fmt::Re
     };
     per_peer("sent_bytes", "Bytes sent to a peer.", "To", |it| it.sent_bytes)?;
     per_peer("received_bytes", "Bytes received from a peer.", "From", |it| it.received_bytes)?;
-    per_peer("sent_failures", "Messages that could not be sent.", "To", |it| it.dropped_messages)?;
-    per_peer("received_failures", "Invalid messages.", "From", |it| it.invalid_messages)?;
+    per_peer(
+        "sent_failures",
+        "Messages dropped on a closed or congested connection.",
+        "To",
+        |it| it.dropped_messages,
+    )?;
+    per_peer("received_failures", "Undecodable messages.", "From", |it| it.invalid_messages)?;
     out.many(
         "etcd_network_peer_round_trip_time_seconds",
-        "The time until a follower acknowledges a heartbeat.",
+        "The time until a follower acknowledges a heartbeat. Only the leader measures it.",
         metrics.round_trips.iter().map(|(id, it)| (vec![("To", id.to_string())], Histogram(it))),
     )?;
     members(out, metrics)?;
@@ -33,7 +38,7 @@ fn members(out: &mut Families<'_>, metrics: &ServerMetrics) -> fmt::Result {
         vec![("Local", format!("{local:x}")), ("Remote", format!("{:x}", remote.number))]
     };
     let known = members.iter().map(|it| (labels(it), Gauge(1)));
-    out.many("etcd_network_known_peers", "The members. Always 1.", known)?;
+    out.many("etcd_network_known_peers", "1 for each member, including this server.", known)?;
     let others = || members.iter().filter(|it| it.number != local);
     let active = others().map(|it| (labels(it), Sample::flag(it.is_connected)));
     out.many("etcd_network_active_peers", "Whether a member is connected.", active)?;
@@ -53,13 +58,18 @@ fn snapshots(out: &mut Families<'_>, metrics: &ServerMetrics) -> fmt::Result {
     };
     let [sent, received, failed] =
         ["send_success", "receive_success", "receive_failures"].map(|it| it.to_owned() + NO_SUFFIX);
-    per_peer(&sent, "Snapshots sent.", "To", |it| Counter(it.sent.count()))?;
-    per_peer(&received, "Snapshots received.", "From", |it| Counter(it.received.count()))?;
-    per_peer(&failed, "Failed transfers.", "From", |it| Counter(it.receive_failures))?;
+    per_peer(&sent, "Raft snapshots sent.", "To", |it| Counter(it.sent.count()))?;
+    per_peer(&received, "Raft snapshots received.", "From", |it| Counter(it.received.count()))?;
+    per_peer(&failed, "Raft snapshots not stored or loaded.", "From", |it| {
+        Counter(it.receive_failures)
+    })?;
     let interrupted = format!("send_failures{NO_SUFFIX}");
-    per_peer(&interrupted, "Interrupted transfers.", "To", |it| Counter(it.send_failures))?;
-    let help = "The time to transfer one snapshot.";
+    per_peer(&interrupted, "Interrupted Raft snapshot transfers.", "To", |it| {
+        Counter(it.send_failures)
+    })?;
+    let help = "The time to send one Raft snapshot.";
     per_peer("send_total_duration_seconds", help, "To", |it| Histogram(&it.sent))?;
+    let help = "The time to receive and load one Raft snapshot.";
     per_peer("receive_total_duration_seconds", help, "From", |it| Histogram(&it.received))?;
     let mut received = kvstore::metrics::Histogram::default();
     metrics.counters.transfers.values().for_each(|it| received.merge(&it.received));
@@ -75,8 +85,9 @@ fn snapshots_in_flight(out: &mut Families<'_>, metrics: &ServerMetrics) -> fmt::
         let series =
             peers.map(|id| (vec![(label, id.to_string())], Sample::flag(busy.contains(id))));
         let name = format!("etcd_network_snapshot_{direction}_inflights_total");
-        out.many(&name, "Transfers in flight.", series)?;
+        out.many(&name, "Whether a Raft snapshot is being transferred.", series)?;
     }
-    let (help, is_loading) = ("Whether a snapshot is being loaded.", metrics.is_loading_snapshot);
-    out.one("etcd_server_snapshot_apply_in_progress_total", help, Sample::flag(is_loading))
+    let help = "Whether a received Raft snapshot is being loaded.";
+    let is_loading = Sample::flag(metrics.is_loading_snapshot);
+    out.one("etcd_server_snapshot_apply_in_progress_total", help, is_loading)
 }

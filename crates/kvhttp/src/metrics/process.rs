@@ -34,12 +34,20 @@ pub(super) fn encode(out: &mut Families<'_>) -> fmt::Result {
         ("process_resident_memory_bytes", "Resident memory.", memory("VmRSS:")),
         ("process_virtual_memory_bytes", "Virtual memory.", memory("VmSize:")),
         ("process_open_fds", "Open file descriptors.", files),
-        ("process_max_fds", "The limit of open file descriptors.", files_max),
-        ("process_virtual_memory_max_bytes", "The limit of virtual memory.", memory_max),
-        ("process_network_receive_bytes", "Input of the network namespace.", traffic("InOctets")),
-        ("process_network_transmit_bytes", "Its output.", traffic("OutOctets")),
+        ("process_max_fds", "The limit on open file descriptors.", files_max),
+        ("process_virtual_memory_max_bytes", "The limit on virtual memory.", memory_max),
+        (
+            "process_network_receive_bytes",
+            "IPv4 bytes received in the network namespace.",
+            traffic("InOctets"),
+        ),
+        (
+            "process_network_transmit_bytes",
+            "IPv4 bytes sent in the network namespace.",
+            traffic("OutOctets"),
+        ),
         ("os_fd_used", "Open file descriptors.", files),
-        ("os_fd_limit", "The limit of open file descriptors.", files_max),
+        ("os_fd_limit", "The limit on open file descriptors.", files_max),
     ];
     let mut known = metrics.into_iter().filter_map(|(name, help, it)| Some((name, help, it?)));
     known.try_for_each(|(name, help, sample)| out.one(name, help, sample))

@@ -14,8 +14,8 @@ pub(super) fn encode(out: &mut Families<'_>, quotas: &[QuotaStatus]) -> fmt::Res
         let series = quotas.iter().filter_map(|it| Some((labels(it), Sample::Gauge(value(it)?))));
         out.many(name, help, series)
     };
-    gauge("kvctl_prefix_bytes", "The size of the keys and values.", |it| Some(it.bytes))?;
-    gauge("kvctl_prefix_keys", "The number of keys.", |it| Some(it.keys))?;
-    gauge("kvctl_prefix_quota_bytes", "The limit on the size.", |it| it.quota.bytes_max)?;
-    gauge("kvctl_prefix_quota_keys", "The limit on the number of keys.", |it| it.quota.keys_max)
+    gauge("kvctl_prefix_bytes", "The size of a prefix's keys and values.", |it| Some(it.bytes))?;
+    gauge("kvctl_prefix_keys", "The number of keys with a prefix.", |it| Some(it.keys))?;
+    gauge("kvctl_prefix_quota_bytes", "A prefix's limit on size.", |it| it.quota.bytes_max)?;
+    gauge("kvctl_prefix_quota_keys", "A prefix's limit on keys.", |it| it.quota.keys_max)
 }

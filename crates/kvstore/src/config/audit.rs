@@ -7,11 +7,11 @@ use super::units::MEBIBYTE;
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct AuditConfig {
-    /// The file. Without one, there is no audit log.
+    /// `audit.file`: The path of the audit log. Without it, no audit log is written.
     pub file: Option<PathTemplate>,
-    /// The size of that file and its predecessor together.
+    /// `audit.size`: The maximum size of that file and its predecessor together.
     pub bytes_max: u64,
-    /// Reads are logged if they cover a key with one of these prefixes.
+    /// `audit.read_prefixes`: Reads and watches of keys with these prefixes are also logged.
     pub read_prefixes: Vec<String>,
 }
 

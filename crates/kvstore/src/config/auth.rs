@@ -14,17 +14,22 @@ pub(super) const JWT_ALGORITHMS: [&str; 13] = [
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct AuthConfig {
-    /// How long a token that this server issues is valid.
+    /// `auth.token_ttl`: How long a token that this server issues is valid.
     pub token_ttl: Duration,
-    /// Whether each use of a token makes it valid on this server for another `token_ttl`.
+    /// `auth.extend_tokens`: If `true`, each use of a token extends it on this server. Default:
+    /// `true` unless `token_ttl` is set.
     pub extend_tokens: bool,
-    /// Whether this server accepts passwords.
+    /// `auth.password_login`: If `false`, this server refuses all passwords.
     pub password_login: bool,
-    /// The cost of the password hashes that this server makes.
+    /// `auth.bcrypt_cost`: The cost of new password hashes, from 10 to 31. Each step doubles the
+    /// time of a login.
     pub bcrypt_cost: u32,
-    /// The algorithm and the key of the JWTs that this server accepts.
+    /// `auth.jwt_algorithm`, `auth.jwt_key`: The algorithm of accepted JWTs, and a PEM file with
+    /// the issuer's key or certificate. The algorithm is `EdDSA`, or `HS`, `RS`, `PS` or `ES`
+    /// followed by `256`, `384` or `512`. For `HS`, the whole file is the secret.
     pub jwt: Option<(String, PathTemplate)>,
-    /// If set, the tokens that this server issues are JWTs, signed with this key.
+    /// `auth.jwt_signing_key`: A file with a private key or secret. If set, a login returns a JWT
+    /// signed with it.
     pub jwt_signing_key: Option<PathTemplate>,
 }
 

@@ -10,19 +10,22 @@ pub(super) const CLIENTS_QUOTA_BYTES: u64 = 2 * GIBIBYTE;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct HistoryConfig {
-    /// How far it reaches back. A new leader counts from its election.
+    /// `history.age`: How long earlier revisions are kept. A new leader counts from its election.
     pub age_max: Duration,
-    /// What it may take in the memory of each server.
+    /// `history.size`: The maximum uncompressed size of the history.
     pub bytes_max: u64,
-    /// How many revisions before the present one can be read; `None` for no limit.
+    /// `history.revisions`: The maximum number of earlier revisions.
     pub revisions_max: Option<u64>,
-    /// How long revisions beyond `revisions_max` stay readable at least.
+    /// `history.revisions_delay`: Revisions beyond `revisions` stay readable for at least this
+    /// long.
     pub revisions_delay: Duration,
-    /// How long a large delete may exceed `bytes_max`, so that watchers can read it.
+    /// `history.grace`: How long a large delete may exceed `size`, so that watchers can read it.
     pub grace: Duration,
-    /// Whether the limits above apply.
+    /// `history.compaction`: With `"clients"`, the leader compacts only at the quota or on a full
+    /// disk, and the other keys of this table are not allowed. Use it for Kubernetes.
     pub compaction: Compaction,
-    /// The limit for the current keys and the history together; `None` for no limit.
+    /// `limits.quota`: The storage quota for keys and history together. Default: none, or 2 GiB
+    /// with `compaction = "clients"`.
     pub quota_bytes: Option<u64>,
 }
 

@@ -24,30 +24,37 @@ const PREFIXES: [(&str, Scheme, bool); 6] = [
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct HttpConfig {
-    /// The interval between the progress notifications of an idle watch.
+    /// `http.watch_progress`: The interval between progress notifications for an idle watch that
+    /// requests them.
     pub watch_progress: Duration,
-    /// Whether the metrics include the duration of the calls of each gRPC method.
+    /// `http.grpc_histograms`: If `true`, the metrics include `grpc_server_handling_seconds`.
     pub grpc_histograms: bool,
-    /// Whether every scrape gets the metrics of all prefix quotas, whose labels contain keys.
+    /// `http.public_quota_metrics`: If `true`, every scrape gets the metrics of all prefix quotas,
+    /// which reveal the prefixes.
     pub public_quota_metrics: bool,
-    /// Host names that the `Host` and `Origin` headers may name, in lower case. `*` allows any
-    /// `Host`.
+    /// `http.allowed_hosts`: Further host names that the `Host` and `Origin` headers may have.
+    /// `"*"` allows any `Host`, but no further `Origin`.
     pub allowed_hosts: Vec<String>,
-    /// If set, the `Host` of every plaintext request must be one of these.
+    /// `http.required_hosts`: If set, the `Host` of every plaintext request except gRPC must be one
+    /// of these.
     pub required_hosts: Vec<String>,
-    /// The origins whose pages may use etcd's gateway, or `*`.
+    /// `http.cors`: The origins whose pages may use etcd's gateway, or `"*"`. A listed origin can
+    /// also log in with the visitor's cookie `token`.
     pub cors: Vec<String>,
-    /// Whether the gateway, the REST API and the web UI are served.
+    /// `http.json_apis`: If `false`, etcd's gateway, the REST API and the web UI are not served.
     pub json_apis: bool,
-    /// How long an HTTP/2 client may be silent before it gets a PING. By default, it gets none.
+    /// `http.keepalive_interval`: How long an HTTP/2 client may be silent before it gets a PING.
+    /// Set it below the idle timeout of a proxy.
     pub keepalive_interval: Option<Duration>,
-    /// How long a client may stay silent after a PING before its connection is closed.
+    /// `http.keepalive_timeout`: A connection is closed if the client stays silent this long after
+    /// a PING.
     pub keepalive_timeout: Duration,
-    /// The size of the largest write of etcd's API, in protobuf.
+    /// `http.request_size`: The maximum size of a write through etcd's API. It can be raised to 32
+    /// MiB.
     pub request_bytes_max: usize,
-    /// The most comparisons or operations in one list of a transaction of etcd's API.
+    /// `http.txn_ops`: The maximum length of each list in a transaction of etcd's API.
     pub txn_ops_max: usize,
-    /// The most concurrent streams of one HTTP/2 connection. Further gRPC calls wait.
+    /// `http.streams`: The maximum number of concurrent streams of one HTTP/2 connection.
     pub streams_max: u32,
     /// Which gRPC calls are traced, and where their spans go.
     pub tracing: TracingConfig,
@@ -57,22 +64,23 @@ pub struct HttpConfig {
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct TracingConfig {
-    /// The `host:port` of the collector. Without it, nothing is traced.
+    /// `http.trace_collector`: The `HOST:PORT` of an OpenTelemetry collector. It enables tracing.
     pub collector: Option<String>,
-    /// How many of a million calls are traced, of those that belong to no trace of their client.
+    /// `http.traces_per_million`: The sampling rate for gRPC calls that have no trace context.
     pub per_million: u32,
-    /// The attribute `service.name`.
+    /// `http.trace_service`: The `service.name` of the traces.
     pub service: String,
-    /// The attribute `service.instance.id`.
+    /// `http.trace_instance`: The `service.instance.id` of the traces.
     pub instance: Option<String>,
 }
 
 /// The HTTP addresses of one server.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct HttpAddress {
-    /// Where clients reach the server. There is at least one.
+    /// `server.http`: The addresses at which clients reach etcd's API, the REST API and the web UI.
     pub advertised: Vec<HttpUrl>,
-    /// Where the server listens. If it is empty, the server listens on the advertised addresses.
+    /// `server.http_listen`: The addresses to bind for those APIs. It is ignored with `kvctl serve
+    /// --http`. Default: `http`.
     pub listen: Vec<HttpUrl>,
 }
 

@@ -1,50 +1,10 @@
 //! The configuration: one file, the same on every server and for every client. It is read and
-//! checked once; what comes out can be used without a second look.
+//! validated once. An unknown key is an error with a suggestion, so that a misspelled setting is
+//! noticed at once.
 //!
-//! ```toml
-//! cluster = "demo"
-//!
-//! [[server]]
-//! id = "s1"
-//! addr = "kv1.internal:10000"
-//! listen = "0.0.0.0:10000"
-//! http = "kv1.internal:2379"
-//! http_listen = "0.0.0.0:2379"
-//!
-//! [node]
-//! data = "./data/{id}"
-//! cluster_exists = false
-//! io_threads = 0
-//!
-//! [raft]
-//! heartbeat = "50ms"
-//! election = "500ms..1s"
-//! snapshot_every = "64MiB"
-//! # snapshot_rate = "20MiB"
-//! fsync = "always"
-//!
-//! [wal]
-//! segment = "64MiB"
-//! # disk = "thread"
-//!
-//! [history]
-//! compaction = "auto"
-//! age = "7d"
-//! size = "256MiB"
-//! grace = "30s"
-//!
-//! [http]
-//! watch_progress = "10m"
-//! allowed_hosts = []
-//!
-//! [limits]
-//! key = "1536KiB"
-//! value = "1536KiB"
-//! request = "2MiB"
-//! # connections = 10000
-//! ```
-//! Only `cluster` and the servers are required. An unknown key is an error with a suggestion, so
-//! that a misspelt setting is noticed when it is written and not when it is missed.
+//! A field whose comment starts with the name of a key is the description of that key in
+//! `docs/reference/CONFIGURATION.md`. The default there is the one that `kvctl config show` prints,
+//! unless the comment ends with a sentence that starts with "Default:".
 
 mod address;
 mod audit;
@@ -118,7 +78,7 @@ const ELECTION_HEARTBEATS_MIN: u32 = 5;
 pub struct Config {
     /// Where it came from.
     pub source: Source,
-    /// The name of the cluster.
+    /// `cluster`: The name of the cluster, up to 64 bytes. Default: required.
     pub cluster: String,
     /// The servers that bootstrap the cluster, in the order of the file.
     pub servers: Vec<ServerConfig>,
@@ -130,7 +90,8 @@ pub struct Config {
     pub wal: WalOptions,
     /// `[limits]`, except for the quota and the cache.
     pub limits: Limits,
-    /// `[limits] cache`: the memory for values that are also on disk.
+    /// `limits.cache`: The memory for caching values of more than 256 bytes. Other such values are
+    /// read from disk. Default: 64 MiB, at most a sixteenth of the memory.
     pub cache_bytes: u64,
     /// `[history]` and the quota.
     pub history: HistoryConfig,
@@ -160,22 +121,23 @@ pub enum Source {
 /// One `[[server]]` table.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ServerConfig {
-    /// Its ID, at most 32 bytes.
+    /// `server.id`: The unique ID of the server, up to 32 bytes. Default: required.
     pub id: String,
-    /// Its full name, if that is not the ID.
+    /// `server.name`: The name in `kvctl status` and in etcd's member list. Default: `id`.
     pub name: Option<String>,
-    /// Where clients and the other servers reach it, as `host:port`.
+    /// `server.addr`: The `HOST:PORT` at which clients and peers reach the server. Prefer a host
+    /// name, so that the IP address can change. Default: required.
     pub address: String,
-    /// The URLs through which peers reach it until the cluster has recorded some. If this is
-    /// empty, they use `address`.
+    /// `server.peer_urls`: The URLs for peers, if the server has several. One must have the address
+    /// in `addr`. After the cluster has recorded them, only `etcdctl member update` changes them.
     pub peer_urls: Vec<Url>,
-    /// Where it listens. If this is empty, it listens on `address`.
+    /// `server.listen`: The addresses to bind, in a container or behind NAT. Default: `addr`.
     pub listen: Vec<String>,
     /// Its HTTP addresses.
     pub http: Option<HttpAddress>,
-    /// Where it listens for health checks and metrics only.
+    /// `server.metrics_listen`: The addresses to bind for health checks and metrics only.
     pub metrics_listen: Vec<HttpUrl>,
-    /// Its priority for the leadership, if that is not the one in `[node]`.
+    /// `server.priority`: This server's priority for the leadership. Default: as in `[node]`.
     pub priority: Option<u8>,
 }
 
@@ -201,17 +163,19 @@ impl ServerConfig {
 /// Settings of the replication.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RaftConfig {
-    /// Between two heartbeats of a leader.
+    /// `raft.heartbeat`: The interval between the leader's heartbeats.
     pub heartbeat: Duration,
-    /// Each election timeout is drawn from this range.
+    /// `raft.election`: The range of the random election timeout. The minimum must be at least 5
+    /// heartbeats, and the maximum at least 1.25 times the minimum.
     pub election: RangeInclusive<Duration>,
-    /// A snapshot is written when the log has grown by so many bytes since the last one. A large
-    /// store or history extends the interval.
+    /// `raft.snapshot_every`: How much the log grows between Raft snapshots. A large store
+    /// lengthens the interval.
     pub snapshot_every_bytes: u64,
-    /// The most bytes of snapshots that are sent in a second, to all servers together. Without a
-    /// limit, the rate follows only the commit latency.
+    /// `raft.snapshot_rate`: The maximum size of Raft snapshots sent per second, to all peers
+    /// together.
     pub snapshot_rate_bytes: Option<u64>,
-    /// Whether acknowledged means durable.
+    /// `raft.fsync`: With `"unsafe-never"`, the log is not synced. A power failure can then lose
+    /// acknowledged writes and leave the servers inconsistent.
     pub fsync: Fsync,
 }
 
@@ -227,11 +191,14 @@ pub enum Fsync {
 /// The settings of `[wal]`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct WalOptions {
-    /// The size of one segment file.
+    /// `wal.segment`: The size of each log file, at least twice `[limits] request`.
     pub segment_bytes: u64,
-    /// Which thread waits for the disk.
+    /// `wal.disk`: Which thread syncs the log. `"inline"` uses the event loop, which is fastest on
+    /// a fast disk. `"thread"` lets reads and heartbeats continue during a sync. `"auto"` chooses
+    /// by latency and load. All are equally durable.
     pub mode: WalMode,
-    /// The directory of the log, if it is not in the data directory.
+    /// `wal.dir`: A separate directory for the log. The server moves its log there at startup, and
+    /// leaves a symbolic link in the data directory.
     pub dir: Option<PathTemplate>,
 }
 
@@ -262,9 +229,12 @@ impl WalMode {
 /// the limits of the protocol.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Limits {
-    /// The parts of a command, and the whole.
+    /// `limits.key`, `limits.value`, `limits.request`: The maximum size of a key, a value and a
+    /// whole write request. They can only be lowered. For larger writes, set `[http] request_size`
+    /// instead.
     pub command: CommandLimits,
-    /// How many client connections a server accepts; `None` follows its files and its memory.
+    /// `limits.connections`: The maximum number of client connections of one server. Default:
+    /// depends on the memory and the open file limit.
     pub connections_max: Option<u32>,
 }
 

@@ -8,35 +8,44 @@ use super::DataPath;
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct NodeOptions {
-    /// The data directory.
+    /// `node.data`: The data directory.
     pub data: DataPath,
-    /// The cluster was bootstrapped before, so a server with an empty directory creates none.
+    /// `node.cluster_exists`: If `true`, a server with an empty data directory never bootstraps a
+    /// new cluster. Set it once the cluster runs.
     pub cluster_exists: bool,
-    /// A majority of the listed servers bootstraps the cluster once the others have not responded
-    /// for this long. By default, all servers are needed.
+    /// `node.bootstrap_majority_after`: A majority of the servers bootstraps the cluster after
+    /// waiting this long for the others. Set it on all servers. Without it, all must start once.
     pub bootstrap_majority_after: Option<Duration>,
-    /// Whether the server exits when it is removed, instead of only closing its HTTP address.
+    /// `node.exit_when_removed`: If `true`, a removed server exits with code 0. Otherwise it only
+    /// closes its HTTP address.
     pub exit_when_removed: bool,
-    /// Whether `addr` serves clients. If it does not, the HTTP addresses also serve the binary
-    /// protocol.
+    /// `node.clients_at_addr`: If `false`, `addr` serves only peers, and `kvctl` connects to the
+    /// HTTP addresses.
     pub clients_at_addr: bool,
-    /// The leadership moves to the healthy voter with the highest priority.
+    /// `node.priority`: The healthy voter with the highest priority, from 0 to 255, becomes the
+    /// leader.
     pub priority: u8,
-    /// Threads that serve client connections; `None` follows the number of cores.
+    /// `node.io_threads`: The number of threads for client connections, up to 64. With 0, the event
+    /// loop serves them. Default: half the cores, at most 8; 0 on up to 2 cores.
     pub io_threads: Option<u64>,
-    /// A request that takes this long is counted and logged as slow.
+    /// `node.slow_request`: A request that takes this long is logged and counted as slow.
     pub slow_request: Duration,
-    /// A command that takes this long to apply is counted as slow.
+    /// `node.slow_apply`: A large command that takes this long to apply is counted as slow.
     pub slow_apply: Duration,
-    /// Whether connections to peers come from the IP address in `addr`, if it has one.
+    /// `node.dial_from_addr`: If `true`, connections to peers come from the IP address in `addr`,
+    /// if this host has it.
     pub dial_from_addr: bool,
-    /// Whether a member ignores a changed `addr`, unless its listeners show that it has moved.
+    /// `node.prefer_listed_addr`: If `true`, a member keeps the address in the member list when
+    /// only its `addr` changes.
     pub prefer_listed_addr: bool,
-    /// The shortest pause between two comparisons of the members' data.
+    /// `node.compare_every`: How often the members compare their data. A large store is compared
+    /// less often.
     pub compare_every: Duration,
-    /// Whether the leader raises the alarm `CORRUPT` when the data of members differs.
+    /// `node.alarm_on_mismatch`: If `true`, differing data raises the alarm `CORRUPT`, and the
+    /// cluster refuses writes.
     pub alarm_on_mismatch: bool,
-    /// Whether a server exits if its data differs from the majority's at its first comparison.
+    /// `node.exit_on_initial_mismatch`: If `true`, a server exits with code 10 if its first
+    /// comparison shows that its data differs from the majority's.
     pub exit_on_initial_mismatch: bool,
 }
 

@@ -24,35 +24,47 @@ pub(crate) const SYSTEM_CA: &str = "{system}";
 pub struct TlsConfig {
     /// Where the table begins.
     pub place: ConfigLocation,
-    /// Whether clients use TLS.
+    /// `tls.mode`: Whether clients use TLS: `"on"`, `"off"`, or `"auto"` for a self-signed
+    /// certificate.
     pub mode: TlsMode,
-    /// The certificate of a server on both addresses and as a peer.
+    /// `tls.cert`, `tls.key`: The server's certificate chain and private key. The certificate must
+    /// name the hosts of `addr` and `http`, and allow server and client authentication. Default:
+    /// required for servers.
     pub identity: Option<KeyPairPaths>,
-    /// The CAs that sign the certificates of servers.
+    /// `tls.ca`: The CAs that verify servers. Default: required, or `"{system}"` if peers do not
+    /// use it.
     pub ca: PathTemplate,
-    /// The CAs that sign the certificates of clients. If it is set, clients must present one.
+    /// `tls.client_ca`: The CAs that verify clients. If set, every client needs a certificate.
+    /// Otherwise, clients on other machines are served only with auth or `--insecure`.
     pub client_ca: Option<PathTemplate>,
-    /// The certificate revocation lists.
+    /// `tls.crl`: Certificate revocation lists (CRLs), in PEM or DER. An outdated list stays in
+    /// force.
     pub crl: Option<PathTemplate>,
-    /// The lists that replace `crl` for the certificates of clients.
+    /// `tls.client_crl`: The CRLs for the certificates of clients. Default: `crl`.
     pub client_crl: Option<PathTemplate>,
-    /// Whether a CRL revokes by serial number alone, whichever CA has issued a certificate.
+    /// `tls.crl_any_issuer`: If `true`, a CRL revokes its serial numbers for every issuer.
     pub crl_any_issuer: bool,
-    /// The names of which a client's certificate must have one.
+    /// `tls.allowed_cns`, `tls.allowed_hosts`: If set, a client's certificate must have one of
+    /// these common names, and be valid for one of these hosts. They require `client_ca`.
     pub allowed: AllowedNames,
-    /// Whether the common name of a client's certificate identifies its user.
+    /// `tls.cn_is_user`: If `true`, the common name of a client's certificate is its user.
+    /// Otherwise clients must log in.
     pub cn_is_user: bool,
     /// The versions and cipher suites of all connections of a server.
     pub protocol: TlsProtocol,
-    /// The step of a move from plaintext to TLS.
+    /// `tls.transition`: Also accepts plaintext while a cluster moves to TLS: first
+    /// `"dial-plaintext"`, then `"accept-plaintext"`.
     pub transition: Option<Transition>,
-    /// The files of `[tls.peer]`.
+    /// `tls.peer.cert`, `tls.peer.key`, `tls.peer.ca`, `tls.peer.crl`: Separate files for
+    /// connections between servers. Default: as in `[tls]`.
     pub peer: TlsOverrides,
     /// The other keys of `[tls.peer]`.
     pub peer_policy: PeerPolicy,
-    /// `[tls.http]`.
+    /// `tls.http.cert`, `tls.http.key`, `tls.http.client_ca`, `tls.http.crl`: Separate files for
+    /// `http`, and for `https://` addresses in `metrics_listen`. Default: as in `[tls]`.
     pub http: TlsOverrides,
-    /// `[tls.client]`: the certificate that client commands present.
+    /// `tls.client.cert`, `tls.client.key`: The certificate and key that the client commands of
+    /// `kvctl` present.
     pub client: Option<KeyPairPaths>,
 }
 
@@ -148,26 +160,35 @@ impl TlsMode {
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct PeerPolicy {
-    /// Whether peers use TLS.
+    /// `tls.peer.mode`: Whether peers use TLS. Use the same value on all servers. Default: `"on"`
+    /// if this table has `cert`, otherwise as in `[tls]`.
     pub mode: TlsMode,
-    /// Whether a peer that connects must present a certificate.
+    /// `tls.peer.client_auth`: If `false`, a peer that connects needs no certificate.
     pub client_auth: bool,
-    /// The certificate with which this server dials, if not the one with which it accepts.
+    /// `tls.peer.client_cert`, `tls.peer.client_key`: A separate certificate for connecting to
+    /// peers. If you set it, use a CA that signs no clients, or set `allowed_cns`. Default: `cert`,
+    /// `key`.
     pub client_identity: Option<KeyPairPaths>,
-    /// Names that a peer's certificate may have instead of the peer's host. `{id}` stands for the
-    /// ID of that peer.
+    /// `tls.peer.names`: Names that a peer's certificate may have instead of the peer's host.
+    /// `{id}` is the ID of that peer. With `"*"`, any certificate of the CA may connect as any
+    /// member.
     pub names: Vec<String>,
-    /// The names of which a peer's certificate must also have one.
+    /// `tls.peer.allowed_cns`, `tls.peer.allowed_hosts`: If set, a peer's certificate must also
+    /// have one of these common names, and be valid for one of these hosts.
     pub allowed: AllowedNames,
-    /// Whether a peer's certificate must name the address from which it connects.
+    /// `tls.peer.check_source`: If `true`, a peer's certificate must name the address from which it
+    /// connects.
     pub check_source: bool,
-    /// Whether the clients of `addr` need a certificate of the peer CA if there is no `client_ca`.
+    /// `tls.peer.guards_clients`: If `true`, and there is no `client_ca`, clients of `addr` need a
+    /// certificate of the peer CA whenever peers do. Default: `true` unless `[tls] mode` is `"on"`.
     pub guards_clients: bool,
-    /// The step of a move from plaintext to TLS that concerns only peers.
+    /// `tls.peer.transition`: A move to TLS for peers only. Default: as in `[tls]`.
     pub transition: Option<Transition>,
-    /// The listeners that accept plaintext during that step. If this is empty, all of them do.
+    /// `tls.peer.plaintext_listen`: The entries of `listen` that accept plaintext during that move.
+    /// Default: all.
     pub plaintext_listen: Vec<String>,
-    /// Whether a server that admits only verified peers dials their http URLs in plaintext.
+    /// `tls.peer.dial_http_urls`: If `true`, a server that requires peer certificates still
+    /// connects to `http://` peer URLs in plaintext.
     pub dial_http_urls: bool,
 }
 
@@ -185,11 +206,12 @@ pub struct AllowedNames {
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct TlsProtocol {
-    /// The oldest version.
+    /// `tls.min_version`: The oldest TLS version that a server uses.
     pub min_version: TlsVersion,
-    /// The newest version.
+    /// `tls.max_version`: The newest TLS version that a server uses.
     pub max_version: TlsVersion,
-    /// The cipher suites of TLS 1.2, among [`CIPHER_SUITES`]. If it is empty, all are allowed.
+    /// `tls.cipher_suites`: The cipher suites for TLS 1.2, by their IANA names. Only ECDHE suites
+    /// with AES-GCM or ChaCha20 are supported. Default: all.
     pub cipher_suites: Vec<String>,
 }
 

@@ -80,6 +80,8 @@ impl Record {
     /// Returns a record of the event `warning`. Programs match on `kind`, so it never changes.
     #[must_use]
     pub fn warning(kind: &'static str, text: &str) -> Record {
+        // Event `warning`: A condition needs an operator's attention. The next table lists the
+        // kinds.
         let record = Record::new(Level::Warn, "warning", text).field("text", text);
         Record { kind: Some(kind), ..record.field("kind", kind).group(text) }
     }
@@ -89,6 +91,8 @@ impl Record {
     pub fn dropped(server: &str, count: u64) -> Record {
         let text =
             format!("{count} event lines were dropped because the output was not read fast enough");
+        // Warning `events-dropped`: The reader of the log was too slow. The field `dropped` counts
+        // the lost lines.
         let record = Record::warning("events-dropped", &text).field("dropped", count);
         Record { time: clock::now(), server: server.to_owned(), ..record }
     }

@@ -21,6 +21,7 @@ pub(super) fn start(
             "cannot write the audit log {shown}: {error}; its lines are counted and dropped until \
              you free space or correct its permissions"
         );
+        // Warning `audit-log`: The audit log cannot be written.
         logger.log(Record::warning("audit-log", &text));
     };
     let log = AuditLog::open((&path, config), id.as_str(), on_error).map_err(|error| {

@@ -74,6 +74,7 @@ fn conclude(server: &mut Server) {
         inbox.wake();
     }
     if was_quarantined && warning.is_none() {
+        // Event `mismatch-resolved`: The server is no longer quarantined.
         events.log(Record::new(Level::Info, "mismatch-resolved", RESOLVED.to_owned()));
     }
     let Some(tally) = tally else { return };
@@ -81,6 +82,8 @@ fn conclude(server: &mut Server) {
         events.warn("state-mismatch", format!("the verdict cannot be stored yet: {error}"));
     }
     if let Some(text) = warning {
+        // Warning `state-mismatch`: The server's data differs from that of other members, so it
+        // serves no clients.
         events.warn("state-mismatch", text.clone());
         if comparison.is_initially_outvoted() && settings.config.node.exit_on_initial_mismatch {
             let source = io::Error::other(InitialMismatch(text));

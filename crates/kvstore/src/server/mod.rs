@@ -303,6 +303,7 @@ async fn run_server(
     let (failures, mut failed) = Failures::new();
     let (mut server, bound) = open(settings, (http, metrics), events, &wake, failures).await?;
     let limited = [limit.warning(), process_limits::file_size_warning()].into_iter().flatten();
+    // Warning `resource-limit`: The open file limit or the file size limit is too low.
     limited.for_each(|text| server.warnings.warn_of_start("resource-limit", text));
     let server = Rc::new(RefCell::new(server));
     // While a log is being opened, dials are refused: a server that asks whether the last process

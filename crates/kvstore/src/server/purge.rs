@@ -53,6 +53,7 @@ pub(super) async fn run(server: SharedServer) {
         let is_running = replica.purge_status().is_some();
         let had_marker = !is_running && fs::remove_file(&path).is_ok();
         if (std::mem::replace(&mut was_running, is_running) || had_marker) && !is_running {
+            // Event `purged`: A purge has removed the deleted data from this server's files.
             server.events.log(Record::new(Level::Info, "purged", result_text(&server.local)));
         }
     }

@@ -62,6 +62,7 @@ impl Removal {
         let Some(since) = cluster.config_index.filter(|index| *index >= earliest) else { return };
         if local.is_removed_from(&cluster.members) && self.since.is_none() {
             self.since = Some(since);
+            // Warning `removed`: This server was removed from the cluster while it was unreachable.
             self.warning(local).into_iter().for_each(|text| events.warn("removed", text));
             self.confirmed.notify_one();
         }

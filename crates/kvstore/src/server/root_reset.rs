@@ -99,6 +99,7 @@ impl ResetRequest {
 pub(super) async fn run(server: SharedServer, handle: Handle) {
     let data = server.borrow().settings.state.clone();
     let data = std::path::absolute(&data).unwrap_or(data);
+    // Warning `root-reset`: The server found a request to reset the root password.
     let warn = |text: String| server.borrow().events.warn("root-reset", text);
     let mut last_problem = None;
     loop {

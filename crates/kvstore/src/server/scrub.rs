@@ -32,6 +32,8 @@ async fn check_log(server: &SharedServer) {
         let server = server.borrow();
         if let Some(text) = removed_log(&server.local) {
             server.inbox.wake();
+            // Warning `log-removed`: Files of the only voter were removed. It serves reads and
+            // refuses writes.
             return server.events.warn("log-removed", text);
         }
     }

@@ -302,8 +302,12 @@ pub(super) const FSYNC_WARNING: &str =
 
 /// What is dangerous about how a server is started.
 fn warnings(launch: &Launch, odd_name: Option<String>) -> Vec<(&'static str, String)> {
+    // Warning `data-directory`: The data directory has a suspicious path, or its files could not be
+    // moved or created as planned.
     let mut warnings = Vec::from_iter(odd_name.map(|text| ("data-directory", text)));
     if launch.config.raft.fsync == Fsync::UnsafeNever {
+        // Warning `unsafe-fsync`: `fsync` is disabled, so a power failure can lose acknowledged
+        // writes.
         warnings.push(("unsafe-fsync", FSYNC_WARNING.to_owned()));
     }
     let weak = launch.config.tls.as_ref().map(insecure::weak_tls).unwrap_or_default();
@@ -322,6 +326,8 @@ fn warnings(launch: &Launch, odd_name: Option<String>) -> Vec<(&'static str, Str
         };
         warnings.extend(text.map(|text| ("insecure", text.to_owned())));
     }
+    // Warning `insecure`: `--insecure`, an `http://` URL or a `[tls]` setting leaves connections
+    // unprotected.
     warnings.extend(weak.into_iter().map(|text| ("insecure", text)));
     warnings
 }

@@ -47,6 +47,8 @@ pub(super) async fn run(server: SharedServer) {
 }
 
 impl Contact {
+    /// Event `follower-back`, `follower-silent`: A follower responds again, or has not responded
+    /// for an election timeout.
     fn check(
         self,
         follower: &FollowerStatus,

@@ -88,6 +88,8 @@ impl SyncPolicy {
         };
         let ms = self.average.as_secs_f64() * 1000.0;
         let message = format!("log writes take {ms:.1} ms on average; syncing on {place}");
+        // Event `disk-mode`: The server switched between `inline` and `thread`; see `[wal] disk`.
+        // `write_us` is the average time of a log write.
         Record::new(Level::Info, "disk-mode", message)
             .field("mode", mode)
             .field("write_us", self.average.as_micros() as u64)

@@ -50,6 +50,8 @@ async fn find_removed_files(server: &SharedServer) {
                 "value files that were removed, and will be replaced: {count}; do not stop this \
                  server before its next snapshot, because it may have the only copy in memory"
             );
+            // Warning `value-damaged`: A value file is damaged or missing, or its values were
+            // repaired.
             server.borrow().events.warn("value-damaged", text);
         }
     }

@@ -1,13 +1,12 @@
-//! Generates `docs/reference/CLI.md` from the clap definitions, and tests that the file is up to
-//! date. `UPDATE_DOCS=1 cargo test --workspace --lib reference` rewrites it.
+//! Generates `docs/reference/CLI.md` and the table of environment variables from the clap
+//! definitions.
 
-use std::path::Path;
+use std::collections::BTreeSet;
 
 use clap::{Arg, ArgAction, Command};
+use tidy::Page;
 
 use crate::args::{self, COMMAND_LINE_ONLY, GROUPS};
-
-const UPDATE: &str = "UPDATE_DOCS=1 cargo test --workspace --lib reference";
 
 const INTRODUCTION: &str = "\
 `kvctl COMMAND --help` prints the same help in a terminal. `kvctl help topics` lists longer guides,
@@ -35,7 +34,7 @@ fn page() -> String {
     let unavailable = COMMAND_LINE_ONLY.map(|name| format!("`{name}`")).join(", ");
     let opening = [
         "# Command reference".to_owned(),
-        format!("<!-- Generated. To update: {UPDATE} -->"),
+        format!("<!-- Generated. To update: {} -->", Page::UPDATE),
         INTRODUCTION.to_owned(),
         index,
         format!("All commands also work in `kvctl shell`, except:\n{unavailable}."),
@@ -146,14 +145,22 @@ fn inline(text: &str) -> String {
 
 #[test]
 fn the_command_reference_is_up_to_date() {
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/reference/CLI.md");
-    let page = page();
-    if std::env::var_os("UPDATE_DOCS").is_some() {
-        std::fs::write(&path, &page).unwrap();
-    }
-    let file = std::fs::read_to_string(&path).unwrap();
-    let line = 1 + file.lines().zip(page.lines()).take_while(|(old, new)| old == new).count();
-    assert!(file == page, "docs/reference/CLI.md is out of date at line {line}; run: {UPDATE}");
+    Page { path: "docs/reference/CLI.md".to_owned(), text: page() }.assert_up_to_date();
+}
+
+fn variables(command: &Command) -> BTreeSet<Vec<String>> {
+    let own = command.get_arguments().filter_map(|it| {
+        Some(vec![format!("`{}`", it.get_env()?.display()), format!("`--{}`", it.get_long()?)])
+    });
+    own.chain(command.get_subcommands().flat_map(variables)).collect()
+}
+
+#[test]
+fn the_table_of_variables_is_up_to_date() {
+    let mut page = Page::read("docs/reference/CONFIGURATION.md");
+    let rows = Vec::from_iter(variables(&args::command()));
+    page.set_table("variables", &["Variable", "Option"], &rows);
+    page.assert_up_to_date();
 }
 
 #[test]

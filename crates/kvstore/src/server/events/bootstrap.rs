@@ -9,22 +9,26 @@ use super::description::{Names, event};
 use crate::event::record::Record;
 use crate::server::text::shell_word;
 
+/// Event `waiting`: The server waits for other servers to bootstrap the cluster.
 pub(super) fn waiting(missing: &[NodeId]) -> Record {
     event("waiting")
         .field("missing", missing)
         .line("waiting", format!("for {} to bootstrap the cluster", Names(missing)))
 }
 
+/// Event `stuck`: The server cannot bootstrap or join a cluster without an operator's help.
 pub(super) fn stuck(reason: &str) -> Record {
     event("stuck").field("reason", reason).line("stuck", reason)
 }
 
+/// Event `seeking`: The server looks for the cluster at its `--join` addresses.
 pub(super) fn seeking(join: &[String]) -> Record {
     event("seeking")
         .field("join", join.join(","))
         .line("seeking", format!("a member of the cluster at {}", join.join(" ")))
 }
 
+/// Event `joining`: The server found the cluster and waits to be added.
 pub(super) fn joining(cluster: &ClusterToJoin) -> Record {
     let instructions = JoinInstructions(cluster);
     event("joining")
@@ -33,6 +37,7 @@ pub(super) fn joining(cluster: &ClusterToJoin) -> Record {
         .line("joining", instructions)
 }
 
+/// Event `admitted`: The server was added to the cluster.
 pub(super) fn admitted(cluster: &str, by: NodeId) -> Record {
     event("admitted").field("cluster", cluster).field("by", by).line(
         "admitted",
@@ -40,6 +45,7 @@ pub(super) fn admitted(cluster: &str, by: NodeId) -> Record {
     )
 }
 
+/// Event `founded`: The server bootstrapped a new, empty cluster.
 pub(super) fn founded(cluster: &str, members: &[NodeId], data: &str) -> Record {
     event("founded").field("cluster", cluster).field("members", members).field("data", data).line(
         "founded",
@@ -47,6 +53,7 @@ pub(super) fn founded(cluster: &str, members: &[NodeId], data: &str) -> Record {
     )
 }
 
+/// Event `knocks`: Another server waits to be added.
 pub(super) fn join_requested(server: NodeId, address: &str) -> Record {
     event("knocks")
         .field("waiting", server)
@@ -55,6 +62,7 @@ pub(super) fn join_requested(server: NodeId, address: &str) -> Record {
         .line("knocks", format!("{server} at {address} is waiting to be added to the cluster"))
 }
 
+/// Event `refused`: A peer rejected this server's connection.
 pub(super) fn peer_refused(peer: NodeId, reason: &str) -> Record {
     event("refused")
         .field("peer", peer)

@@ -22,6 +22,7 @@ pub(super) fn recovered(write: Duration) -> Record {
         .line("disk", format!("a write took {ms} ms, less than the election timeout"))
 }
 
+/// Event `disk-full`: The disk is full, and the server accepts no new log entries.
 pub(super) fn full(free_bytes: u64) -> Record {
     event("disk-full").field("room_bytes", free_bytes).line(
         "full disk",
@@ -31,6 +32,7 @@ pub(super) fn full(free_bytes: u64) -> Record {
     )
 }
 
+/// Event `disk-has-room`: Disk space is available again.
 pub(super) fn space_freed(bytes: u64) -> Record {
     event("disk-has-room")
         .field("room_bytes", bytes)
@@ -47,6 +49,7 @@ pub(super) fn damage(damage: &DamageEvent, tick: Duration) -> Record {
     }
 }
 
+/// Event `damaged`: Log entries are corrupt. The server requests them from its peers.
 fn found(entries: u64, first: Index, last: Index, asked: &[NodeId]) -> Record {
     event("damaged")
         .field("entries", entries)
@@ -63,6 +66,7 @@ fn found(entries: u64, first: Index, last: Index, asked: &[NodeId]) -> Record {
         )
 }
 
+/// Event `repaired`: Corrupt log entries were replaced with a peer's copies.
 fn repaired(entries: u64, from: NodeId, left: u64, took: Duration) -> Record {
     let count = Entries(entries);
     let text = match left {
@@ -77,6 +81,7 @@ fn repaired(entries: u64, from: NodeId, left: u64, took: Duration) -> Record {
         .line("repaired", text)
 }
 
+/// Event `irreparable`: No reachable peer has the corrupt log entries.
 fn unrecoverable(entries: u64, first: Index) -> Record {
     event("irreparable").field("entries", entries).field("first", first).line(
         "irreparable",

@@ -11,6 +11,7 @@ use super::description::{Names, event};
 use crate::event::field::milliseconds;
 use crate::event::record::{Level, Record};
 
+/// Event `asks`: The server starts a pre-vote, which checks whether it could win an election.
 pub(super) fn pre_vote_started(term: Term, silent: Duration, asked: &[NodeId]) -> Record {
     let (ms, others) = (milliseconds(silent), Names(asked));
     event("asks")
@@ -24,6 +25,7 @@ pub(super) fn pre_vote_started(term: Term, silent: Duration, asked: &[NodeId]) -
         )
 }
 
+/// Event `candidate`: The server requests votes in a new term.
 pub(super) fn election_started(
     term: Term,
     silent: Duration,
@@ -43,6 +45,8 @@ pub(super) fn election_started(
         )
 }
 
+/// Event `vote`: The server granted or rejected a vote. `binding` is false for a pre-vote. A
+/// rejection may name the active `leader`, or the candidate that it `voted_for`.
 pub(super) fn vote_request_answered(
     candidate: NodeId,
     term: Term,
@@ -72,6 +76,8 @@ pub(super) fn vote_request_answered(
     }
 }
 
+/// Event `answer`: The server received a response to its vote request. `binding` is false for a
+/// pre-vote.
 pub(super) fn vote_received(voter: NodeId, term: Term, kind: VoteKind, granted: bool) -> Record {
     let described = event("answer")
         .field("voter", voter)
@@ -94,6 +100,7 @@ pub(super) fn vote_received(voter: NodeId, term: Term, kind: VoteKind, granted: 
     }
 }
 
+/// Event `leader`: The server won the election.
 pub(super) fn became_leader(term: Term, votes: &[NodeId], voters: u32) -> Record {
     let (count, by) = (votes.len(), Names(votes));
     event("leader")
@@ -103,6 +110,7 @@ pub(super) fn became_leader(term: Term, votes: &[NodeId], voters: u32) -> Record
         .line("LEADER", format!("of term {term}: has {count} of {voters} votes ({by})"))
 }
 
+/// Event `follower`: The server follows `leader`, or waits for a leader if that field is empty.
 pub(super) fn became_follower(term: Term, leader: Option<NodeId>, timeout: Duration) -> Record {
     let whose = match leader {
         Some(leader) => format!("of {leader} in term {term}"),
@@ -115,6 +123,7 @@ pub(super) fn became_follower(term: Term, leader: Option<NodeId>, timeout: Durat
         .line("follower", format!("{whose}; election timeout {} ms", milliseconds(timeout)))
 }
 
+/// Event `leader-gone`: The leader has exited or is unreachable, so an election can start early.
 pub(super) fn leader_crashed(leader: NodeId, term: Term) -> Record {
     event("leader-gone").field("leader", leader).field("term", term).line(
         "leader gone",
@@ -122,6 +131,7 @@ pub(super) fn leader_crashed(leader: NodeId, term: Term) -> Record {
     )
 }
 
+/// Event `waits`: There is no leader, and this server cannot start an election.
 pub(super) fn cannot_campaign(blocker: CampaignBlocker) -> Record {
     let reason = Blocker(blocker).to_string();
     event("waits")
@@ -130,6 +140,8 @@ pub(super) fn cannot_campaign(blocker: CampaignBlocker) -> Record {
         .line("waits", format!("no leader, but this server cannot start an election: {reason}"))
 }
 
+/// Event `steps-down`: The server is no longer the leader. A lost quorum or a disk problem is a
+/// warning.
 pub(super) fn stepped_down(term: Term, reason: StepDown) -> Record {
     let is_routine = matches!(reason, StepDown::LaterTerm(_) | StepDown::NotAVoter);
     let level = if is_routine { Level::Info } else { Level::Warn };
@@ -140,6 +152,8 @@ pub(super) fn stepped_down(term: Term, reason: StepDown) -> Record {
         .line("steps down", format!("as leader of term {term}: {reason}"))
 }
 
+/// Event `transfer-planned`: A voter with a higher priority will lead if it stays healthy for
+/// `wait_ms`.
 pub(super) fn transfer_planned(to: NodeId, wait: Duration) -> Record {
     let seconds = wait.as_secs_f64().ceil();
     event("transfer-planned").field("to", to).field("wait_ms", wait).line(
@@ -148,6 +162,7 @@ pub(super) fn transfer_planned(to: NodeId, wait: Duration) -> Record {
     )
 }
 
+/// Event `hands-over`: The leader started a leadership transfer.
 pub(super) fn transfer_begun(to: NodeId, reason: TransferReason) -> Record {
     let why = match reason {
         TransferReason::Requested | TransferReason::RequestedAny => "",
@@ -163,12 +178,14 @@ pub(super) fn transfer_begun(to: NodeId, reason: TransferReason) -> Record {
     )
 }
 
+/// Event `keeps-leading`: The leadership transfer timed out.
 pub(super) fn transfer_timed_out(to: NodeId) -> Record {
     event("keeps-leading")
         .field("to", to)
         .line("transfer", format!("timed out: {to} did not become leader in time"))
 }
 
+/// Event `writes-resumed`: A failover is complete. Writes were unavailable for `stopped_ms`.
 pub(super) fn writes_resumed(term: u64, stopped: Duration) -> Record {
     event("writes-resumed")
         .field("term", term)

@@ -8,11 +8,15 @@ use super::format::{escape_controls, json_string};
 use crate::event::record::{Level, Record};
 
 /// Scripts conclude from this message that the server is still a member, so the peer must list it.
+///
+/// Event `peer-connected`: A peer that lists this server as a member has connected. Only `kvctl
+/// etcd` logs it.
 pub(in crate::server) fn peer_connected(peer: NodeId) -> Record {
     let message = "established TCP streaming connection with remote peer";
     Record::new(Level::Info, "peer-connected", message).field("peer", peer).group(peer.as_str())
 }
 
+/// Event `cluster-mismatch`: A peer belongs to another cluster. Only `kvctl etcd` logs it.
 pub(in crate::server) fn cluster_mismatch(peer: NodeId) -> Record {
     let message = format!("{peer} belongs to another cluster");
     Record::new(Level::Warn, "cluster-mismatch", message).field("peer", peer).group(peer.as_str())

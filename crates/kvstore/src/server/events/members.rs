@@ -8,6 +8,8 @@ use super::description::{Names, event};
 use crate::event::field::Field;
 use crate::event::record::Record;
 
+/// Event `members`: The membership changed. `starts` lists the members whose starts the cluster has
+/// recorded.
 pub(super) fn changed(index: Index, configuration: &Configuration) -> Record {
     let ids = |voters: &[Voter]| -> Field {
         Field::Servers(voters.iter().map(|voter| voter.member.id).collect())
@@ -49,12 +51,14 @@ fn roles(configuration: &Configuration) -> String {
     parts.join("; ")
 }
 
+/// Event `removed`: This server was removed from the cluster.
 pub(super) fn removed(index: Index) -> Record {
     event("removed")
         .field("index", index)
         .line("removed", format!("this server was removed from the cluster at entry {index}"))
 }
 
+/// Event `relocated`: An address changed. The server votes again once the cluster has recorded it.
 pub(super) fn relocated(from: &str, to: &str) -> Record {
     let text = match from == to {
         true => "the addresses of other servers have changed".to_owned(),

@@ -4,6 +4,9 @@
 //! Every event becomes a [`Record`] (`record.rs`), which the [`Logger`] (`logger.rs`) summarizes
 //! (`repeats.rs`) and passes to its sink. `format.rs` prints it. [`Event`] is the typed form of the
 //! released events. Programs match on it exhaustively, so a new event is only a record.
+//!
+//! `docs/reference/EVENTS.md` is generated from the comments that start with "Event" or "Warning"
+//! and a name. The level and the fields are taken from the code up to the next empty line.
 
 pub(super) mod bootstrap;
 mod description;

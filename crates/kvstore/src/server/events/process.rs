@@ -8,6 +8,7 @@ use crate::event::field::milliseconds;
 use crate::event::record::{Level, Record};
 use crate::store::FeatureLevel;
 
+/// Event `recovered`: The server read its log at startup.
 pub(super) fn recovered(term: u64, entries: u64, snapshot: u64, took: Duration) -> Record {
     let (ms, count) = (milliseconds(took), Entries(entries));
     let base = match snapshot {
@@ -22,6 +23,7 @@ pub(super) fn recovered(term: u64, entries: u64, snapshot: u64, took: Duration) 
         .line("recovered", format!("the log in {ms} ms: term {term}, {count}, {base}"))
 }
 
+/// Event `torn-tail`: The server discarded an incomplete last write.
 pub(super) fn torn_tail(segment: u64, offset: u64, bytes: u64) -> Record {
     event("torn-tail").field("segment", segment).field("offset", offset).field("bytes", bytes).line(
         "torn tail",
@@ -32,6 +34,7 @@ pub(super) fn torn_tail(segment: u64, offset: u64, bytes: u64) -> Record {
     )
 }
 
+/// Event `listening`: The server accepts connections.
 pub(super) fn listening(address: &str, listens_on: &[SocketAddr], data: &str) -> Record {
     let listens_on: Vec<String> = listens_on.iter().map(ToString::to_string).collect();
     let place = match listens_on.as_slice() {
@@ -45,6 +48,7 @@ pub(super) fn listening(address: &str, listens_on: &[SocketAddr], data: &str) ->
         .line("listening", format!("on {place}, data directory {data}"))
 }
 
+/// Event `http`: The server accepts HTTP connections. Commas separate several URLs.
 pub(in crate::server) fn http_listening(url: &str, listens_on: &[SocketAddr]) -> Record {
     let listens_on: Vec<String> = listens_on.iter().map(ToString::to_string).collect();
     let place = match listens_on.as_slice() {
@@ -58,6 +62,7 @@ pub(in crate::server) fn http_listening(url: &str, listens_on: &[SocketAddr]) ->
         .field("listen", listens_on.join(","))
 }
 
+/// Event `feature-level`: The feature level rose, or a restarted server replayed that change.
 pub(super) fn level_raised(level: FeatureLevel) -> Record {
     let features = match level >= FeatureLevel::ETCD {
         true => "history, transactions, leases and etcd's API",
@@ -73,6 +78,7 @@ pub(super) fn warning(text: &str) -> Record {
     event("warning").field("text", text).line("warning", text)
 }
 
+/// Event `reload`: The server received a reload signal. The configuration is read only at startup.
 pub(super) fn reload_requested(signal: &str) -> Record {
     event("reload").field("signal", signal).line(
         "reload",
@@ -83,10 +89,12 @@ pub(super) fn reload_requested(signal: &str) -> Record {
     )
 }
 
+/// Event `stopping`: A graceful shutdown started.
 pub(super) fn stopping() -> Record {
     event("stopping").line("stopping", "shutdown requested; finishing in-flight requests")
 }
 
+/// Event `stopped`: The shutdown is complete.
 pub(super) fn stopped() -> Record {
     event("stopped").line("stopped", "the log is closed")
 }

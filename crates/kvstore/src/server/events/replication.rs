@@ -5,6 +5,7 @@ use raft::node::{Index, Member, NodeId};
 use super::description::event;
 use crate::event::record::Record;
 
+/// Event `lags`: The leader sends missing entries to a follower.
 pub(super) fn follower_lags(follower: NodeId, from: Index, to: Index) -> Record {
     event("lags")
         .field("follower", follower)
@@ -13,6 +14,7 @@ pub(super) fn follower_lags(follower: NodeId, from: Index, to: Index) -> Record 
         .line("lags", format!("{follower} is missing entries {from}..{to}; sending them"))
 }
 
+/// Event `caught-up`: A follower is up to date.
 pub(super) fn follower_caught_up(follower: NodeId, at: Index) -> Record {
     event("caught-up")
         .field("follower", follower)
@@ -20,6 +22,7 @@ pub(super) fn follower_caught_up(follower: NodeId, at: Index) -> Record {
         .line("caught up", format!("{follower} has all entries up to index {at}"))
 }
 
+/// Event `catches-up`: This follower receives missing entries.
 pub(super) fn catching_up(leader: NodeId, from: Index, to: Index) -> Record {
     event("catches-up")
         .field("leader", leader)
@@ -28,6 +31,7 @@ pub(super) fn catching_up(leader: NodeId, from: Index, to: Index) -> Record {
         .line("catches up", format!("receiving missing entries {from}..{to} from {leader}"))
 }
 
+/// Event `needs-snapshot`: A follower is so far behind that it needs a Raft snapshot.
 pub(super) fn snapshot_offered(follower: NodeId, index: Index) -> Record {
     event("needs-snapshot").field("follower", follower).field("index", index).line(
         "lags",
@@ -38,12 +42,14 @@ pub(super) fn snapshot_offered(follower: NodeId, index: Index) -> Record {
     )
 }
 
+/// Event `installed`: The server loaded a Raft snapshot from a peer.
 pub(super) fn snapshot_installed(index: Index) -> Record {
     event("installed")
         .field("index", index)
         .line("snapshot", format!("installed at index {index}; replication continues from there"))
 }
 
+/// Event `truncated`: Uncommitted entries were replaced with the leader's.
 pub(super) fn truncated(after: Index, last: Index) -> Record {
     let first = after.next();
     event("truncated").field("after", after).field("last", last).line(
@@ -54,6 +60,7 @@ pub(super) fn truncated(after: Index, last: Index) -> Record {
     )
 }
 
+/// Event `ignored`: The server ignored an invalid message.
 pub(super) fn ignored(from: Member, reason: &str) -> Record {
     event("ignored")
         .field("from", from.id)

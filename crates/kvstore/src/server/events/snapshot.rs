@@ -1,7 +1,9 @@
 //! Events of snapshots: written, sent and received.
 
 use std::fmt;
+use std::time::Duration;
 
+use raft::node::Index;
 use raft::replica::SnapshotEvent;
 
 use super::description::event;
@@ -10,22 +12,15 @@ use crate::event::record::Record;
 
 pub(super) fn describe(it: &SnapshotEvent) -> Record {
     match it {
-        SnapshotEvent::Written { index, bytes, took, log_from } => event("snapshot")
-            .field("index", *index)
-            .field("bytes", *bytes)
-            .field("took_ms", *took)
-            .field("log_from", *log_from)
-            .line("snapshot", {
-                let (size, ms) = (Size(*bytes), milliseconds(*took));
-                format!(
-                    "written at index {index} ({size}) in {ms} ms; the log now starts at index \
-                     {log_from}"
-                )
-            }),
+        SnapshotEvent::Written { index, bytes, took, log_from } => {
+            written(*index, *bytes, *took, *log_from)
+        }
+        // Event `snapshot-failed`: Writing a Raft snapshot failed, and will be retried.
         SnapshotEvent::NotWritten { reason } => event("snapshot-failed")
             .field("reason", reason.as_str())
             .group(reason)
             .line("snapshot", format!("could not be written (will retry): {reason}")),
+        // Event `sending`: The server started to send a Raft snapshot.
         SnapshotEvent::Sending { to, index, offset, bytes } => event("sending")
             .field("to", *to)
             .field("index", *index)
@@ -40,11 +35,13 @@ pub(super) fn describe(it: &SnapshotEvent) -> Record {
                     ),
                 }
             }),
+        // Event `sent`: The server sent a Raft snapshot.
         SnapshotEvent::Sent { to, index, bytes } => event("sent")
             .field("to", *to)
             .field("index", *index)
             .field("bytes", *bytes)
             .line("sent", format!("the snapshot at index {index} ({}) to {to}", Size(*bytes))),
+        // Event `receiving`: The server started to receive a Raft snapshot.
         SnapshotEvent::Receiving { from, index, offset, bytes } => event("receiving")
             .field("from", *from)
             .field("index", *index)
@@ -59,6 +56,7 @@ pub(super) fn describe(it: &SnapshotEvent) -> Record {
                     ),
                 }
             }),
+        // Event `received`: The server received a Raft snapshot.
         SnapshotEvent::Received { index, bytes, took } => event("received")
             .field("index", *index)
             .field("bytes", *bytes)
@@ -67,14 +65,30 @@ pub(super) fn describe(it: &SnapshotEvent) -> Record {
                 let (size, ms) = (Size(*bytes), milliseconds(*took));
                 format!("the snapshot at index {index} ({size}); verified and loaded in {ms} ms")
             }),
+        // Event `receiving-failed`: Receiving a Raft snapshot failed, and will be retried.
         SnapshotEvent::NotReceived { reason } => event("receiving-failed")
             .field("reason", reason.as_str())
             .group(reason)
             .line("receiving", format!("the snapshot transfer failed (will retry): {reason}")),
+        // Event `snapshot-damaged`: A Raft snapshot is corrupt. The server writes a new one.
         SnapshotEvent::Damaged { reason } => event("snapshot-damaged")
             .field("reason", reason.as_str())
             .line("damaged", format!("snapshot file ({reason}); writing a new snapshot")),
     }
+}
+
+/// Event `snapshot`: The server wrote a Raft snapshot.
+fn written(index: Index, bytes: u64, took: Duration, log_from: Index) -> Record {
+    let (size, ms) = (Size(bytes), milliseconds(took));
+    let text = format!(
+        "written at index {index} ({size}) in {ms} ms; the log now starts at index {log_from}"
+    );
+    event("snapshot")
+        .field("index", index)
+        .field("bytes", bytes)
+        .field("took_ms", took)
+        .field("log_from", log_from)
+        .line("snapshot", text)
 }
 
 /// Bytes for people.
@@ -92,9 +106,7 @@ impl fmt::Display for Size {
 
 #[cfg(test)]
 mod tests {
-    use std::time::Duration;
-
-    use raft::node::{Index, NodeId};
+    use raft::node::NodeId;
 
     use super::super::Event;
     use super::*;

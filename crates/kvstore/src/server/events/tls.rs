@@ -10,6 +10,9 @@ use crate::wire::tls::CertificateExpiry;
 const REJECTIONS_BURST: u32 = 5;
 
 /// Rejections are summarized for each host and cause, so one client that retries hides no other.
+///
+/// Event `tls-rejected`: The server rejected or closed a connection. `listener` is `addr`, `http`
+/// or `metrics_listen`.
 pub(in crate::server) fn rejected(listener: &str, remote: SocketAddr, reason: &str) -> Record {
     let message = format!("{remote} on {listener}: {reason}");
     Record { burst: REJECTIONS_BURST, ..Record::new(Level::Warn, "tls-rejected", message) }
@@ -19,6 +22,7 @@ pub(in crate::server) fn rejected(listener: &str, remote: SocketAddr, reason: &s
         .group(format!("{listener} {} {reason}", remote.ip()))
 }
 
+/// Event `tls-reloaded`: The server reloaded its certificates. `expires` is their earliest expiry.
 pub(in crate::server) fn reloaded(expiries: &[CertificateExpiry]) -> Record {
     let first = utc_time(expiries.iter().map(|it| it.not_after).min().unwrap_or_default());
     let message = format!("loaded the TLS files again; the first certificate expires at {first}");

@@ -48,6 +48,7 @@ pub(crate) async fn run(server: SharedServer) {
          stops, or at its next start",
         data.display()
     );
+    // Event `data-move-due`: The server's files will move to `member/kvctl` when it stops.
     server.borrow().events.log(Record::new(Level::Info, "data-move-due", &text));
     install_fence(&server, &data.join(MEMBER)).await;
     while !is_stopped(&server) {
@@ -86,6 +87,8 @@ async fn install_fence(server: &SharedServer, member: &Path) {
         Ok(true) => {
             let text = "member/snap/db and member/wal now exist for launchers that look for them; \
                         they have no data, and keep etcd from starting";
+            // Event `fence-exchanged`: The guard file was replaced with the files that launchers of
+            // etcd look for.
             events.log(Record::new(Level::Info, "fence-exchanged", text));
         }
         Err(error) => events.warn(

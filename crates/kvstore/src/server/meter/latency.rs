@@ -138,6 +138,7 @@ impl Disk {
                 let time = format_time(level);
                 let message =
                     format!("syncs of the log take {time} or more; check the disk's load");
+                // Event `disk-slow`: Syncs of the log have become slow.
                 Record::new(Level::Warn, "disk-slow", "")
                     .line("slow disk", message)
                     .field("write_ms", level)
@@ -146,6 +147,7 @@ impl Disk {
                 let time = self.means.median()?;
                 let message =
                     format!("latency is back to normal: syncs take {}", format_time(time));
+                // Event `disk-in-time`: Syncs of the log are fast again.
                 Record::new(Level::Info, "disk-in-time", "")
                     .line("disk", message)
                     .field("write_ms", time)
@@ -178,6 +180,8 @@ impl Link {
         times.sum().checked_sub(total)?.checked_div(count)
     }
 
+    /// Event `link-slow`, `link-in-time`: The leader's round trips to a follower have become slow,
+    /// or are fast again.
     fn check(&mut self, now: Duration, id: NodeId, threshold: Duration) -> Option<Record> {
         let median = self.means.median().filter(|_| self.means.is_enough())?;
         let time = format_time(median);

@@ -152,6 +152,10 @@ impl Meter {
         let name = String::from_iter(parts.flat_map(|(lead, text)| [*lead, text]));
         let message =
             format!("a {request_type} request took {} ms: {reason} ({name})", took.as_millis());
+        // Event `slow-request`: A request took `[node] slow_request` or longer. `cause` is what it
+        // waited for: `disk`, `no-leader`, `replication` (other servers), `queue` (other writes),
+        // `event-loop` (a busy server) or `response` (a large response). `keys` is empty if auth is
+        // enabled.
         Record::new(Level::Warn, "slow-request", message)
             .field("type", request_type)
             .field("took_ms", took)

@@ -141,6 +141,8 @@ impl ConnectionLimits {
                 return Some(permit);
             }
             if let Some(logger) = &self.logger {
+                // Warning `connection-limit`: A client connected while the server was at its
+                // connection limit.
                 logger.log(Record::warning("connection-limit", &self.refusal));
             }
             let idle = self.http.borrow_mut().take_longest_idle()?;

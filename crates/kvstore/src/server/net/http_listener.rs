@@ -82,6 +82,8 @@ impl BoundHttp {
                         "etcd's API is not served: cannot listen on {address}: {source}; choose \
                          another address with --http"
                     );
+                    // Warning `http-unavailable`: The server runs without the default HTTP address,
+                    // which it cannot use.
                     settings.add_warning("http-unavailable", text);
                     return Ok(None);
                 }

@@ -68,6 +68,8 @@ impl BoundAddresses {
     pub(in crate::server) fn add_warnings(&self, settings: &mut Settings) {
         for bound in &self.native {
             for text in bound.warnings(&settings.initial_address, settings.exposure) {
+                // Warning `listen-address`: Other machines may be unable to reach the server's
+                // address.
                 settings.add_warning("listen-address", text);
             }
         }

@@ -56,6 +56,7 @@ impl BoundMetrics {
         }
         for url in self.launch.listen.iter().map(|url| advertised_url(url, None)) {
             let message = format!("serving health checks and metrics at {url}");
+            // Event `metrics`: The server accepts connections on `metrics_listen`.
             server.events.log(Record::new(Level::Info, "metrics", message).field("url", url));
         }
         Ok(tasks)

@@ -34,6 +34,8 @@ pub(crate) async fn run(server: SharedServer) {
     loop {
         let awaited = server.borrow().local.members().and_then(awaited_members);
         if let Some(text) = awaited.as_ref().filter(|_| awaited != last_logged) {
+            // Warning `awaiting-members`: A restored cluster serves no clients until more members
+            // have joined.
             server.borrow().events.warn("awaiting-members", text.clone());
         }
         last_logged = awaited;

@@ -203,6 +203,7 @@ fn report_partial_frame(server: &mut Server, peer: &PeerSession, kind: Kind) {
 
 fn unreadable(server: &SharedServer, from: &PeerSession, error: DecodeError) -> io::Error {
     let text = format!("cannot decode a message from {}: {error}", from.member);
+    // Warning `peer-message`: A message from a peer cannot be decoded.
     server.borrow().events.warn("peer-message", text);
     server.borrow().peers.connections.count_invalid(from.member);
     io::Error::other(error)

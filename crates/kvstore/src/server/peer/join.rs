@@ -115,6 +115,7 @@ async fn announce(server: SharedServer, address: String) {
                         return server.borrow().failures.report(error);
                     }
                     let text = format!("{address}: {refusal}");
+                    // Warning `join-refused`: A server at a `--join` address refused this server.
                     server.borrow().events.warn("join-refused", text);
                     last_refusal = refusal;
                 }

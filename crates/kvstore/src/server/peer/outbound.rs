@@ -180,6 +180,7 @@ fn warn_of_program(
         && *connection.last_refusal.borrow() != text
     {
         connection.last_refusal.replace(text.clone());
+        // Warning `other-program`: Another program listens at a peer's address.
         server.borrow().events.warn("other-program", text);
     }
 }
@@ -204,6 +205,7 @@ fn report_failure(
     let is_new = connection.failure.replace(Some(text.clone())).as_ref() != Some(&text);
     let has_event = error.is_refusal() || connection.other_program.get().is_some();
     if is_new && !has_event {
+        // Event `peer-unreachable`: The server has been unable to connect to a peer for 3 seconds.
         let record = Record::new(Level::Warn, "peer-unreachable", text.clone()).group(text);
         server.events.log(record.field("peer", *id).field("reason", error.to_string()));
     }

@@ -40,6 +40,8 @@ impl OwnAddress {
                     "ignoring the advertised peer address {ignored}, because the cluster lists \
                      this member at {listed}; to change that, run `etcdctl member update`"
                 );
+                // Warning `address-ignored`: The advertised peer URL differs from the member list,
+                // which stays in use.
                 events.warn("address-ignored", text);
                 // No note is written, so that the next start decides again.
                 return OwnAddress { listed: Some(listed.clone()) };
@@ -69,6 +71,7 @@ impl OwnAddress {
                 "an operator has changed the address of this server from {from} to {to}; the \
                  other servers must be able to reach it there"
             );
+            // Warning `address-updated`: `etcdctl member update` changed this server's address.
             events.warn("address-updated", text);
         }
     }

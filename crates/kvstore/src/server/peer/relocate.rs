@@ -232,6 +232,7 @@ impl Search<'_> {
     /// Emits a warning unless it is the last one again.
     fn emit_warning(&mut self, text: String) {
         if self.state.last_warning.as_ref() != Some(&text) {
+            // Warning `relocation`: A change of address cannot be completed yet.
             self.events.warn("relocation", text.clone());
             self.state.last_warning = Some(text);
         }

@@ -68,6 +68,8 @@ impl Server {
             return self.failures.report(error);
         }
         let text = format!("{report}. This server counts in no quorum until it has rejoined");
+        // Warning `rolled-back`: The data directory of this server, or of too many voters, is an
+        // older copy.
         self.events.warn("rolled-back", text);
     }
 

@@ -42,6 +42,8 @@ pub(crate) async fn run(server: SharedServer, requested: Arc<Notify>) {
                 let expiries = &tls.credentials().expiries;
                 server.borrow().events.log(events::tls::reloaded(expiries));
             }
+            // Warning `tls-reload-failed`: The changed TLS files cannot be loaded. The previous
+            // ones stay in use.
             Outcome::Failed(text) => server.borrow().events.warn("tls-reload-failed", text),
         }
         tls.verify_sessions(&rejections).await;

@@ -131,9 +131,12 @@ fn oversized_revision(local: &LocalMember, config: HistoryConfig) -> Option<Stri
 /// Logs the warnings that need the cluster's state. It is called once after each start.
 pub(crate) fn warn_after_joining(local: &LocalMember, events: &EventLog) {
     if let Some(text) = outdated_config_warning(local) {
+        // Warning `config-outdated`: The servers in the configuration file differ from the members.
         events.warn("config-outdated", text);
     }
     if let Some(text) = local.store().and_then(|it| long_revision_warning(it.revision().0)) {
+        // Warning `long-revisions`: Revisions have more than 14 digits, which some clients cannot
+        // represent.
         events.warn("long-revisions", text);
     }
 }

@@ -74,6 +74,7 @@ impl Warnings {
             Some(_) if !has_reported => {
                 self.has_reported_disk = true;
                 if let Some(text) = disk_problem(local) {
+                    // Warning `disk-space`: The disk is full or nearly full.
                     self.events.warn("disk-space", text);
                 }
             }

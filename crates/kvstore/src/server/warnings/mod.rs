@@ -94,9 +94,15 @@ impl PeerWarning {
     /// The `kind` of the warning in the log.
     fn kind(self) -> &'static str {
         match self {
+            // Warning `peer-timing`: A peer has a different heartbeat interval or election timeout.
             PeerWarning::TimingMismatch => "peer-timing",
+            // Warning `peer-rolled-back`: A peer's data directory is an older copy.
             PeerWarning::RolledBack => "peer-rolled-back",
+            // Warning `peer-unverified`: A peer connects, but cannot be reached at its listed
+            // address.
             PeerWarning::Unverified => "peer-unverified",
+            // Warning `peer-implausible`: The process at a peer's address reports an impossible
+            // boot number.
             PeerWarning::Implausible => "peer-implausible",
         }
     }
@@ -129,12 +135,16 @@ impl Warnings {
         machine: Option<&Machine>,
     ) {
         for damaged in &found.damaged {
+            // Warning `damage-at-start`: At startup, a file was corrupt or the log had lost its
+            // end. The server continues without that data.
             self.warn_of_start("damage-at-start", format!("a snapshot is damaged: {damaged}"));
         }
         if machine.is_none() {
             let text = "no usable snapshot is left: this server votes and stores the log, but \
                         serves no requests until the leader has sent it a snapshot. If there is \
                         no other server, see `kvctl help recovery`";
+            // Warning `no-snapshot`: No usable Raft snapshot is left. The server waits for the
+            // leader's.
             self.events.warn("no-snapshot", text.to_owned());
         }
     }

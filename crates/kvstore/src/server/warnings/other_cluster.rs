@@ -65,6 +65,7 @@ impl Server {
         if self.warnings.other_cluster.record(is_known.then_some(id), Instant::now())
             && let Some(text) = self.other_cluster_warning()
         {
+            // Warning `other-cluster`: Another cluster with the same name is running.
             self.events.warn("other-cluster", text);
         }
     }

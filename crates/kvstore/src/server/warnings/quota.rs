@@ -64,6 +64,7 @@ impl Warnings {
             && let Some(text) = prefix_quota_problem(local)
         {
             self.quota.prefixes_at = Some(Instant::now());
+            // Warning `prefix-quota`: A prefix uses at least 90 % of its quota.
             self.events.warn("prefix-quota", text);
         }
         if let Some(revision) = maintenance.take_disk_compaction() {
@@ -71,6 +72,7 @@ impl Warnings {
                 "the disk is full; compacting the history at revision {revision}, so that writes \
                  can continue. To keep the history, free space or enlarge the disk"
             );
+            // Warning `disk-compaction`: A full disk caused a compaction of the history.
             self.events.warn("disk-compaction", text);
         }
         let Some(quota) = maintenance.quota() else { return };
@@ -82,12 +84,15 @@ impl Warnings {
                  revision {revision}. To keep more history, raise `[limits] quota`",
                 format_size(quota.0)
             );
+            // Warning `quota-compaction`: The storage quota caused a compaction of the history.
             self.events.warn("quota-compaction", text);
         }
         if local.store().is_some_and(|store| quota.is_reached(store))
             && is_due(&mut self.quota.reached_at)
             && let Some(text) = quota_problem(local, Some(quota))
         {
+            // Warning `quota-reached`: The storage quota is reached, and writes that add data are
+            // refused.
             self.events.warn("quota-reached", text);
         }
     }

@@ -29,6 +29,8 @@ pub(crate) async fn log_changes(server: SharedServer) {
             let mut current = tls_warnings(tls);
             // Until the log is applied, authentication may only seem to be disabled.
             let auth = auth_warning(local, tls).filter(|_| has_applied_log(local));
+            // Warning `authentication`: Clients are not authenticated, or passwords are accepted
+            // without TLS.
             current.extend(auth.map(|text| ("authentication", text)));
             for (kind, text) in current.iter().filter(|it| !logged.contains(*it)) {
                 server.events.warn(kind, text.clone());
@@ -87,12 +89,14 @@ fn auth_warning(local: &LocalMember, tls: Option<&ServerTls>) -> Option<String> 
 fn tls_warnings(tls: Option<&ServerTls>) -> Vec<(&'static str, String)> {
     let Some(tls) = tls else { return Vec::new() };
     let credentials = tls.credentials();
+    // Warning `tls-transition`: `[tls] transition` is set, so plaintext connections are accepted.
     let transition = tls.config.transition.map(|it| ("tls-transition", transition_warning(it)));
     let mut warnings = Vec::from_iter(transition);
     warnings.extend(credentials.warnings());
     warnings.extend(credentials.world_readable_keys.iter().map(|key| {
         let key = key.display();
         let text = format!("the private key {key} is world-readable; restrict it with `chmod 600`");
+        // Warning `key-permissions`: A private key is world-readable.
         ("key-permissions", text)
     }));
     warnings
@@ -103,8 +107,11 @@ impl Credentials {
     pub(in crate::server) fn warnings(&self) -> impl Iterator<Item = (&'static str, String)> {
         let expiries = self.expiries.iter().filter_map(|it| expiry_warning(it, unix_now()));
         expiries
+            // Warning `certificate-expiry`: A certificate has expired, or expires within 30 days.
             .map(|text| ("certificate-expiry", text))
+            // Warning `peer-certificate`: Other servers will reject this server's certificate.
             .chain(peer_warning(self).map(|text| ("peer-certificate", text)))
+            // Warning `client-ca`: A CA file for clients has no usable CA.
             .chain(self.client_ca_warnings.keys().map(|text| ("client-ca", text.clone())))
     }
 
