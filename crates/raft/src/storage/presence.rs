@@ -130,12 +130,14 @@ impl SnapshotStore {
 
 #[cfg(test)]
 mod tests {
-    use wal::sim_disk::SimDisk;
+    use wal::sim_disk::{Fate, SimDisk};
 
     use super::super::log_store::{LogOptions, Preallocation, SnapshotBasis};
     use super::super::unreadable_segments::UnreadableSegments;
     use super::*;
-    use crate::node::{Append, Entry, EntryKind, Index, Payload, Term, Ticket};
+    use crate::node::{
+        Append, Entry, EntryKind, HardState, Index, Payload, Position, Term, Ticket,
+    };
 
     fn write(log: &mut LogStore, index: u64) -> Result<Vec<Ticket>, LogError> {
         let (ticket, payload) = (Ticket(index), Payload::new(vec![1; 3000]));
@@ -164,5 +166,40 @@ mod tests {
             let written = write(&mut log, length + 1);
             assert!(matches!(written, Err(LogError::Removed { .. })), "{length}: {written:?}");
         }
+    }
+
+    #[test]
+    fn a_reset_after_a_removal_completes_only_if_it_survives_a_power_loss() {
+        let options = LogOptions::with_segment_bytes(16 << 10);
+        let options = LogOptions { preallocation: Preallocation::Inline, ..options };
+        let none = UnreadableSegments::Segments(Vec::new());
+        let snapshot = Position { index: Index(100), term: Term(1) };
+        let append = |hard_state, reset| {
+            let (ticket, entries, repairs) = (Ticket(100), Default::default(), Vec::new());
+            Append { ticket, hard_state, reset, truncate_after: None, entries, repairs }
+        };
+        let mut completed = 0;
+        // Either all files are removed, or the newest one is kept.
+        for (length, kept) in (0..12).flat_map(|length| [(length, 0), (length, 1)]) {
+            let (disk, state) = (SimDisk::new(), HardState { term: Term(7), vote: None });
+            LogStore::create(disk.disk(), &options).unwrap();
+            let (mut log, _) =
+                LogStore::open(disk.disk(), &options, SnapshotBasis::Nothing, &none).unwrap();
+            log.submit(append(Some(state), None)).unwrap();
+            (1..=length).for_each(|index| drop(write(&mut log, index).unwrap()));
+            log.complete().unwrap();
+            disk.files().iter().rev().skip(kept).for_each(|name| assert!(disk.destroy(name)));
+            log.submit(append(None, Some(snapshot))).unwrap();
+            if log.complete().is_err() {
+                continue;
+            }
+            completed += 1;
+            let copy = disk.fork();
+            copy.crash_with(|_| Fate::Lose);
+            let basis = SnapshotBasis::Received(snapshot.index);
+            let (log, _) = LogStore::open(copy.disk(), &options, basis, &none).unwrap();
+            assert_eq!((log.hard_state().unwrap(), log.wal.last().index), (state, 100));
+        }
+        assert!(completed > 0);
     }
 }

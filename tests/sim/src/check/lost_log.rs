@@ -46,10 +46,16 @@ impl LostLogs {
         Ok(())
     }
 
-    pub(crate) fn on_seen(&self, member: Member, node: &Node) -> Result<(), Broken> {
-        let Some(before) = self.removed.get(&member).filter(|it| **it < node.durable()) else {
+    pub(crate) fn on_seen(&mut self, member: Member, node: &Node) -> Result<(), Broken> {
+        let Some(&before) = self.removed.get(&member).filter(|it| **it < node.durable()) else {
             return Ok(());
         };
+        // A received snapshot has reset the log. A reset is written to a new segment, and makes the
+        // removed ones obsolete, so the member has a complete log again.
+        if node.log_start().index > before && node.log_start().index == node.durable() {
+            self.removed.remove(&member);
+            return Ok(());
+        }
         let what = format!("{member} lost its log at {before}, and has reached {}", node.durable());
         Err(Broken::new(REMOVAL_IS_NOTICED, what))
     }
