@@ -68,6 +68,17 @@ fn a_large_delete_is_found_after_a_compaction_and_undone() {
 }
 
 #[test]
+fn the_proposed_prefix_covers_a_deleted_key_that_had_a_lease() {
+    let cluster = started(1);
+    let (archive, _backup) = backing_up(&cluster, "");
+    let fill = import(&cluster, "keys", (10..22).map(|it| format!("app/k{it}")));
+    let script = format!("{fill}; kvctl set app/ttl 1 --ttl 1h; kvctl del --prefix app/ --yes");
+    change(&cluster, &archive, &script);
+    let listed = cluster.sh("kvctl history --prefix app/ --from archive");
+    listed.expect_text(0, "the delete of 13 keys").expect_text(0, "revert --prefix app/ --rev");
+}
+
+#[test]
 fn a_period_that_reaches_outside_the_archive_fails_after_the_list() {
     let cluster = started(1);
     cluster.sh("kvctl set a 1 && kvctl set a 2").expect_code(0);

@@ -79,12 +79,13 @@ impl MistakeFinder {
         }
     }
 
-    /// Takes the changes that are listed. Deletes of keys with a lease do not count, because that
-    /// has usually expired.
+    /// Takes the changes that are listed. A revision that only deletes keys with a lease does not
+    /// count, because that lease has usually expired.
     pub(super) fn observe(&mut self, ArchivedRevision { moment, changes }: &ArchivedRevision) {
-        let counted = changes.iter().filter(|(entry, previous)| {
-            !is_delete(entry) || previous.as_ref().is_none_or(|it| it.lease().is_none())
+        let is_expiry = changes.iter().all(|(entry, previous)| {
+            is_delete(entry) && previous.as_ref().is_some_and(|it| it.lease().is_some())
         });
+        let counted = changes.iter().filter(|_| !is_expiry);
         let deleted = counted.clone().filter(|(entry, _)| is_delete(entry));
         if self.open.as_ref().is_some_and(|it| it.ends_before(*moment, deleted.clone().count())) {
             self.close();
