@@ -133,6 +133,11 @@ fn keep_out(cluster: &mut Cluster, old: &Path, new: &Path, clients: &Clients) {
     let backup = cluster.directory().join("backup").to_string_lossy().into_owned();
     cluster.kvctl(&["snapshot", "save", &backup]).expect_code(0);
     cluster.kvctl(&["snapshot", "verify", &backup]).expect_code(0);
+    // This is the manual's procedure for a downgrade after the level has risen.
+    let restored = format!("{backup}.restored");
+    cluster
+        .kvctl(&["snapshot", "restore", &backup, "--id", "s1", "--data", &restored])
+        .expect_code(0);
     let id = cluster.start_joining();
     let is_refusal = |event: &Value| event.to_string().contains("too old for this cluster");
     let refusal = cluster.server(&id).events().wait_for("a refusal", LIMIT, is_refusal);

@@ -1,5 +1,5 @@
 //! A learner in a second site takes over, and the old voters return. The steps are those of
-//! "Standby with etcd's flags" in `docs/operating/OPERATIONS.md`.
+//! "Standby with etcd's flags" in `docs/operating/ZONES_AND_TENANTS.md`.
 
 use std::fs;
 use std::io::{Read, Write};

@@ -16,21 +16,24 @@ use crate::http_cluster::PROGRAM as KVCTL;
 use writer::while_writing;
 
 /// Sections whose steps cannot be run as they are written, and the suites that cover them.
-const COVERED_ELSEWHERE: [(&str, &str); 14] = [
+const COVERED_ELSEWHERE: &[(&str, &str)] = &[
+    ("Debian package", "tests/interop/suites/package"),
+    ("Release archive", "tests/interop/suites/package"),
+    ("Containers", "tests/interop/suites/manifests"),
+    ("Kubernetes", "tests/interop/suites/manifests"),
+    ("Slow disks and links", "tests/system/stalls/diagnosis.rs"),
+    ("Prefix quotas", "tests/servers/operations/clients.rs"),
+    ("Audit log", "tests/servers/operations/clients.rs"),
+    ("Scheduled backups", "tests/interop/suites/package"),
     ("Back up continuously", "tests/servers/backup/archive.rs"),
-    ("Back up a stopped server", "tests/system/takeover/way_back.rs"),
-    ("Extract a moment", "tests/servers/backup/archive.rs"),
     ("Back up to an object store", "tests/interop/suites/backup-clouds"),
-    ("Find a mistake", "tests/servers/backup/history.rs"),
     ("Restore a Kubernetes namespace", "tests/interop/suites/kubernetes-backup"),
     ("Undo a mistake", "tests/servers/backup/revert.rs"),
     ("Change a member's address", "tests/servers/moved.rs"),
     ("Standby with etcd's flags", "tests/servers/migration/standby.rs"),
     ("Data mismatch", "tests/servers/mismatch.rs"),
     ("Hold the feature level", "tests/harness/compat/rollback.rs"),
-    ("Downgrade", "tests/servers/backup/export_import.rs"),
-    ("Erase a value", "tests/servers/purge.rs"),
-    ("Inspect and repair a log", "tests/servers/wal_tools.rs"),
+    ("Downgrade", "tests/harness/compat/upgrade.rs"),
 ];
 
 #[test]

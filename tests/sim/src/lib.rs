@@ -2,14 +2,14 @@
 //! snapshots, store with its sessions) on one thread, with simulated disks, clocks and a simulated
 //! network that carries encoded frames. Everything that happens follows from one seed.
 //!
-//! Read `happening` and `world` first: one event at a time. `server` is one server, `network`
-//! what lies between them, `dials` how they come to be connected and `wire` what they say to each
-//! other; `client` and `history` are those who use them, `requests` how they reach the service
-//! that `host` runs, `operator` who looks after them.
-//! `faults` (with `damage`, `foreign_peers` and `coup`) is what
-//! goes wrong, `plan` how often, and `budget` how much of it a cluster must bear; `checks` holds
-//! the invariants that are looked at after every event. A `run` ends with phases without faults
-//! (`ending`), in which all must come to rest.
+//! Read `happening` and `world` first, which run one event at a time. `server` is one server,
+//! `network` carries frames between servers, `handshakes` connects them, and `wire` encodes their
+//! messages. `client` and `history` are the clients and their results, `requests` passes their
+//! requests to the service that `host` runs, and `operator` changes the cluster. `faults` (with
+//! `damage`, `foreign_peers` and `leader_isolation`) injects faults, `plan` decides how often, and
+//! `budget` limits them to what a cluster must tolerate. `checks` holds the invariants that are
+//! checked after every event. A `run` ends with phases without faults (`convergence`), in which all
+//! servers must converge.
 //!
 //! `maintenance` has upgrades and what leaders propose by themselves, `workload` the transactions
 //! and the reads of the past, `watchers` the clients that follow changes, `holders` those with

@@ -3,6 +3,9 @@
 //! The ordinary runs cannot check this, because acknowledged writes are lost here. The seed decides
 //! when each disk is copied, which copies are put back, and which voter starts late. Servers lose
 //! power and messages are lost during the election.
+//!
+//! No server may lead before all voters are present, the writes of the newest copy must survive,
+//! and no revision or term may be used again.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

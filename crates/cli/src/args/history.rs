@@ -122,7 +122,8 @@ pub(crate) struct WatchArgs {
     /// Exit after N events, even in the middle of a revision
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
     pub(crate) limit: Option<u64>,
-    /// Run CMD once for a burst of events, after none has arrived for this long
+    /// Run CMD once for a burst of events, after none has arrived for this long, but at the latest
+    /// after ten times as long
     #[arg(long, value_name = "DURATION", value_parser = values::duration, requires = "command")]
     pub(crate) debounce: Option<Duration>,
     /// Command to run for each event

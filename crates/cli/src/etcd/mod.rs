@@ -10,6 +10,9 @@
 //! 4. `hints` rewords the server's advice.
 //!
 //! If the data directory is etcd's, `takeover` converts it first.
+//!
+//! Flags are translated to a configuration so that flags and files pass the same checks, and so
+//! that `--print-config` prints the settings with which the server runs.
 
 mod arguments;
 mod cluster;

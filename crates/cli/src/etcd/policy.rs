@@ -1,4 +1,7 @@
 //! Decides which settings count, and reports those that are ignored or refused.
+//!
+//! A protective flag that would be dropped, or that is misspelled, is an error unless another
+//! setting gives the same protection, because an operator may never notice an open server.
 
 use std::path::Path;
 

@@ -45,7 +45,7 @@ impl Renderer<'_> {
         let mut blocks = Vec::new();
         let mut lines = markdown.lines().peekable();
         while let Some(line) = lines.next() {
-            if line.is_empty() || line.starts_with("<!--") {
+            if line.is_empty() || line.starts_with("<!--") || line.starts_with("![") {
                 continue;
             }
             if line.starts_with("```") {

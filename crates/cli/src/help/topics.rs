@@ -200,7 +200,7 @@ mod tests {
             ("../operating/UPGRADES.md#feature-levels", Some("`kvctl help upgrade`")),
             ("../reference/LIMITS.md", Some("`kvctl help limits`")),
             ("TUTORIAL.md", Some("docs/using/TUTORIAL.md")),
-            ("../reference/BENCHMARKS.md#watchers", Some("docs/reference/BENCHMARKS.md")),
+            ("../reference/BENCHMARKS.md#loss-of-the-leader", Some("docs/reference/BENCHMARKS.md")),
             ("../../examples/reload.sh", Some("examples/reload.sh")),
         ] {
             assert_eq!(topic.reference(target).as_deref(), expected);
@@ -211,8 +211,8 @@ mod tests {
     fn the_exit_code_table_in_the_guide_is_current() {
         let table = exit_code_table();
         assert!(
-            GUIDE.text().ends_with(&table),
-            "replace the last table of docs/using/GUIDE.md:\n{table}"
+            GUIDE.text().contains(&format!("\n\n{table}\n")),
+            "replace the table of exit codes in docs/using/GUIDE.md:\n{table}"
         );
     }
 }

@@ -1,6 +1,8 @@
 //! `/metrics`, in the text format of Prometheus. A metric has etcd's name if it has the same
 //! meaning there, so that existing dashboards and alerts work. The help texts are also the
 //! descriptions in `docs/reference/METRICS.md`.
+//!
+//! A metric of etcd that has no counterpart is absent, because a constant value would look healthy.
 
 mod calls;
 mod family;

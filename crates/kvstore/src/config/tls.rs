@@ -25,7 +25,7 @@ pub struct TlsConfig {
     /// Where the table begins.
     pub place: ConfigLocation,
     /// `tls.mode`: Whether clients use TLS: `"on"`, `"off"`, or `"auto"` for a self-signed
-    /// certificate.
+    /// certificate in `tls/auto.crt` of the data directory.
     pub mode: TlsMode,
     /// `tls.cert`, `tls.key`: The server's certificate chain and private key. The certificate must
     /// name the hosts of `addr` and `http`, and allow server and client authentication. Default:

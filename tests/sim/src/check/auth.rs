@@ -1,5 +1,9 @@
 //! Requests are allowed and denied as the model of users and permissions says. The model itself
 //! checks each applied command; this file checks what clients are told.
+//!
+//! The *lifetime* of a request covers all states from the highest commit index at its start until
+//! its response. For a stale read or a leadership transfer, it starts at the server's own state. A
+//! request may be allowed or denied only if the model agrees in some state of its lifetime.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

@@ -3,6 +3,10 @@
 //! Simulated clocks jump, and drift by more than the product allows for. So the time of a lease is
 //! measured by the clock of each leader in turn, without tolerance. A holder is excused only where
 //! its own clock has counted less than 99 % of that time, since the holder last renewed.
+//!
+//! A lease must last its TTL plus one heartbeat interval and one tick. That time starts at the
+//! latest of the leader's election, the grant, and the sending of an acknowledged keep-alive. With
+//! a lease checkpoint, the time that earlier leaders have recorded also counts.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -4,6 +4,9 @@
 //! The ordinary runs cannot check this. Their values are small, and their frames are lost and
 //! reordered, which excuses any election and any retransmission. Here, `links` deliver in order and
 //! byte by byte, and `cluster` runs replicas with their default timing and without a service.
+//!
+//! The leader must keep leading, a live connection must carry nothing twice, and each step must end
+//! in about the time that its bytes need.
 
 mod cluster;
 pub(crate) mod links;

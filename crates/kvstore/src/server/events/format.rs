@@ -1,4 +1,7 @@
 //! The two formats of a record, text and JSON. Each is one line, whatever the record contains.
+//!
+//! This file escapes JSON strings itself, because `serde_json` does not escape all characters that
+//! control a terminal or reorder text.
 
 use std::time::Duration;
 

@@ -1,6 +1,9 @@
 //! Summarizes repeated records. The first record of a group is logged at once and starts an
 //! interval. Later ones are counted, and the last of them is logged with that count when the
 //! interval ends. The caller supplies the time.
+//!
+//! A change of state must not be summarized, or the log could end with an outdated state, such as
+//! `disk-in-time` on a slow disk.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};

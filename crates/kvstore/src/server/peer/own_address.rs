@@ -69,7 +69,9 @@ impl OwnAddress {
             note_stale_address(local, failures);
             let text = format!(
                 "an operator has changed the address of this server from {from} to {to}; the \
-                 other servers must be able to reach it there"
+                 other servers must be able to reach it there. If that address is wrong and the \
+                 cluster has lost its quorum, delete the file `stale-address` in this server's \
+                 data directory, and restart it"
             );
             // Warning `address-updated`: `etcdctl member update` changed this server's address.
             events.warn("address-updated", text);

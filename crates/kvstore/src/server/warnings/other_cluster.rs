@@ -75,7 +75,7 @@ impl Server {
         let place = if ids.is_empty() { "an unlisted server".to_owned() } else { ids.join(", ") };
         Some(format!(
             "another cluster that is also named {:?} runs on {place}. Both may accept writes, \
-             which cannot be merged. Stop the obsolete one; see `kvctl help recovery`",
+             which cannot be merged. Stop the obsolete one; see `kvctl help zones`",
             self.local.cluster
         ))
     }
