@@ -38,6 +38,16 @@ fn values(cluster: &Cluster) -> String {
 }
 
 #[test]
+fn if_absent_restores_the_missing_keys_and_keeps_later_writes() {
+    let cluster = started(1);
+    make_mistakes(&cluster);
+    let revert = || cluster.sh("kvctl revert --prefix app/ --rev 8 --if-absent --ttl 1h --yes");
+    revert().expect_code(0).expect_output("3 created, 0 changed, 0 deleted");
+    assert_eq!(values(&cluster), "x156x3x");
+    revert().expect_code(0).expect_output("no key of revision 8 is missing");
+}
+
+#[test]
 fn a_prefix_returns_to_its_history_or_to_an_archive() {
     let cluster = started(1);
     let (archive, _backup) = backing_up(&cluster, "");

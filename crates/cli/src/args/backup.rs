@@ -191,7 +191,7 @@ pub(crate) struct ExtractArgs {
     after_help = "\
 Examples:
   kvctl revert --prefix app/ --rev 1041
-  kvctl revert --prefix app/ --rev 1041 --dry-run
+  kvctl revert --prefix app/ --rev 1041 --if-absent --dry-run
   kvctl revert --prefix app/ --time '10m ago' --from /mnt/backup/kvctl
   kvctl revert --namespace shop --rev 1041 --from s3://backups/kvctl
 
@@ -220,6 +220,9 @@ pub(crate) struct RevertArgs {
     /// Also restore the keys whose lease has ended, with this time to live, such as 30s or 20h
     #[arg(long, value_parser = values::ttl)]
     pub(crate) ttl: Option<Duration>,
+    /// Only restore the keys that are missing now; change and delete nothing
+    #[arg(long)]
+    pub(crate) if_absent: bool,
     /// Only list the changes
     #[arg(long)]
     pub(crate) dry_run: bool,

@@ -14,4 +14,5 @@ pub(super) fn is_lock_key(key: &[u8], lease: LeaseId) -> bool {
 pub(super) fn not_copied(what: String) -> Failure {
     Failure::new(Exit::ConditionFailed, what)
         .hint("to accept that, add --skip-leased; to copy leases, restore a snapshot instead")
+        .hint("to undo the delete of such keys, use `kvctl revert` with --ttl")
 }

@@ -10,6 +10,7 @@ use futures_util::{StreamExt, stream};
 use kvstore::{Client, Error, ErrorKind, Keys, Revision};
 use serde_json::{Value, json};
 
+use self::plan::Scope;
 use self::spool::{Action, Counts, Spool, Step};
 use super::write::keys_in_words;
 use crate::args::RevertArgs;
@@ -24,11 +25,12 @@ const WRITES_IN_FLIGHT: usize = 64;
 /// `kvctl revert`.
 pub(super) async fn run(context: &CommandContext, args: RevertArgs) -> Result<(), Failure> {
     let (filter, is_dry_run, ttl) = (args.keys.selected()?, args.dry_run, args.ttl);
+    let scope = if args.if_absent { Scope::MissingKeys } else { Scope::AllKeys };
     // Loading an archive takes long, so an unusable cluster is reported first.
     plan::list(context, &filter).keys_only().limit(1).await?;
     let (mut earlier, revision) = plan::earlier_keys(context, filter.clone(), args).await?;
     check_earlier(context, (&filter, revision), &mut earlier)?;
-    let mut plan = plan::plan(context, &filter, earlier).await?;
+    let mut plan = plan::plan(context, &filter, earlier, scope).await?;
     if ttl.is_none() {
         plan = plan::skip_ended_leases(context, plan).await?;
     }
@@ -44,7 +46,8 @@ pub(super) async fn run(context: &CommandContext, args: RevertArgs) -> Result<()
             _ => context.answer(&step?).map_err(unprinted)?,
         }
     }
-    let planned = Summary { revision, counts: plan.counts, conflicts: 0, is_done: false, changes };
+    let counts = plan.counts;
+    let planned = Summary { revision, scope, counts, conflicts: 0, is_done: false, changes };
     if is_dry_run || planned.counts.total() == 0 {
         return context.answer(&planned);
     }
@@ -221,6 +224,7 @@ impl Answer for Step {
 
 struct Summary {
     revision: Revision,
+    scope: Scope,
     counts: Counts,
     conflicts: u64,
     is_done: bool,
@@ -233,7 +237,10 @@ impl Answer for Summary {
         let Summary { revision, counts, is_done, .. } = self;
         let [created, changed, deleted, skipped] = counts.summary();
         if counts.total() == 0 && !is_done {
-            return writeln!(out, "no key differs from revision {revision}");
+            return match self.scope {
+                Scope::AllKeys => writeln!(out, "no key differs from revision {revision}"),
+                Scope::MissingKeys => writeln!(out, "no key of revision {revision} is missing"),
+            };
         }
         let verb = if *is_done { "reverted" } else { "would revert" };
         writeln!(

@@ -109,11 +109,19 @@ fn check_cluster(archived: &str, own: &str) -> Result<(), Failure> {
         .hint("check --from and the endpoints; to use this archive anyway, add --other-cluster"))
 }
 
+/// Which differences a revert undoes.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Scope {
+    AllKeys,
+    MissingKeys,
+}
+
 /// Returns the steps that turn the current keys into the earlier ones.
 pub(super) async fn plan(
     context: &CommandContext,
     filter: &KeyFilter,
     mut earlier: Spool,
+    scope: Scope,
 ) -> Result<Spool, Failure> {
     let mut current = context.stream(&Selection::Other, list(context, filter)).await?;
     let (mut differences, mut earlier) = (Spool::new()?, earlier.steps()?);
@@ -127,6 +135,9 @@ pub(super) async fn plan(
         }
         if new.is_some() {
             now = next(&mut current, filter).await?;
+            if scope == Scope::MissingKeys {
+                continue;
+            }
         }
         step_between(old, new).iter().try_for_each(|step| differences.push(step))?;
     }
