@@ -184,8 +184,8 @@ pub struct PeerPolicy {
     pub guards_clients: bool,
     /// `tls.peer.transition`: A move to TLS for peers only. Default: as in `[tls]`.
     pub transition: Option<Transition>,
-    /// `tls.peer.plaintext_listen`: The entries of `listen` that accept plaintext during that move.
-    /// Default: all.
+    /// `tls.peer.plaintext_listen`: The entries of `listen` that accept plaintext while
+    /// `transition` is set. Default: all.
     pub plaintext_listen: Vec<String>,
     /// `tls.peer.dial_http_urls`: If `true`, a server that requires peer certificates still
     /// connects to `http://` peer URLs in plaintext.

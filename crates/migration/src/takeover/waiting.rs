@@ -257,8 +257,8 @@ fn describe(voter: &Voter, peers: &Peers, has_conflict: bool) -> String {
         }
         (_, true, _) => "The takeover has begun, so etcd can no longer start here",
         (_, _, true) => {
-            "Until then, etcd has one member less, clients are relayed to it, and it can be \
-             started here again"
+            "Until then, etcd has one member less, and clients are relayed to the other members. \
+             You can still put etcd back here"
         }
         (_, _, false) => {
             "etcd has no quorum, so the cluster is unavailable; replace another member, or start \

@@ -71,7 +71,7 @@ impl OwnAddress {
                 "an operator has changed the address of this server from {from} to {to}; the \
                  other servers must be able to reach it there. If that address is wrong and the \
                  cluster has lost its quorum, delete the file `stale-address` in this server's \
-                 data directory, and restart it"
+                 data directory (`member/kvctl` with etcd's flags), and restart it"
             );
             // Warning `address-updated`: `etcdctl member update` changed this server's address.
             events.warn("address-updated", text);
