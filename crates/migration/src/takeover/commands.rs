@@ -91,7 +91,7 @@ fn describe_survey(
     lines.extend([
         format!("cluster  {:x}, etcd {version}", record.origin.cluster),
         format!(
-            "data     {} keys in {} versions, {} leases, revision {}; later writes will be included",
+            "data     {} keys in {} versions, {} leases, revision {}, plus any later writes",
             contents.keys.count(),
             contents.keys.versions,
             contents.state.leases().count(),
