@@ -136,7 +136,7 @@ fn keep_out(cluster: &mut Cluster, old: &Path, new: &Path, clients: &Clients) {
     // This is the manual's procedure for a downgrade after the level has risen.
     let restored = format!("{backup}.restored");
     cluster
-        .kvctl(&["snapshot", "restore", &backup, "--id", "s1", "--data", &restored])
+        .kvctl(&["snapshot", "restore", &backup, "--id", "s1", "--data", &restored, "--force"])
         .expect_code(0);
     let id = cluster.start_joining();
     let is_refusal = |event: &Value| event.to_string().contains("too old for this cluster");
