@@ -13,7 +13,7 @@ use crate::failure::Failure;
 use crate::quote::quoted;
 
 /// The server's advice if the program at a peer URL is not kvctl: with TLS, and for a plain join.
-const OTHER_PROTOCOL: &str = "use its `addr`, not its `http`";
+const OTHER_PROTOCOL: &str = "with `kvctl serve`, use its `addr`, not its `http`";
 const OTHER_PROGRAM: &str = "correct the address, or start a cluster member there";
 
 /// What replaces both while this member is empty and requests to join.

@@ -202,7 +202,8 @@ fn the_advice_of_a_blocked_bootstrap_names_etcds_flags() {
 fn only_a_member_that_requests_to_join_is_advised_to_start_etcd() {
     let (translation, _) = translate(parse(&["--name=s1"]).unwrap()).unwrap();
     for kind in ["join-refused", "tls"] {
-        let mut record = kvstore::server::Record::warning(kind, "use its `addr`, not its `http`");
+        let advice = "with `kvctl serve`, use its `addr`, not its `http`";
+        let mut record = kvstore::server::Record::warning(kind, advice);
         Hints::new(&translation.cluster).reword(&mut record);
         assert_eq!(record.message.contains("start etcd"), kind == "join-refused", "{kind}");
     }

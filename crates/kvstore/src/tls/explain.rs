@@ -225,7 +225,10 @@ fn explain_alert(alert: AlertDescription, remote: Remote) -> String {
             return format!("{other} requires a client certificate, and none was presented");
         }
         (AlertDescription::NoApplicationProtocol, _) => {
-            return format!("{other} serves another protocol here; use its `addr`, not its `http`");
+            return format!(
+                "{other} still runs etcd, or serves another protocol here; with `kvctl serve`, use \
+                 its `addr`, not its `http`"
+            );
         }
         (AlertDescription::ProtocolVersion, Remote::Server | Remote::Peer) => {
             return format!("{other} does not use TLS on this address: it expects plaintext");
