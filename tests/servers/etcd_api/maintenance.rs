@@ -89,6 +89,11 @@ fn a_raised_alarm_refuses_writes_through_every_member_until_it_is_cleared() {
             assert_eq!(health("/health")["reason"], format!("ALARM {kind}"));
             gateway.call("/v3/kv/range", &json!({ "key": base64("k") }));
         }
+        eventually("the alarm in the health check", LIMIT, || {
+            let health = cluster.kvctl(&["health"]);
+            assert_ne!(health.code, Some(0), "{health:?}");
+            health.stdout.contains("refuses writes (alarm)").then_some(())
+        });
         assert_eq!(gateways[1].call(ALARM, &change("DEACTIVATE"))["alarms"], alarm);
         eventually("the writes", LIMIT, || (codes(&gateways[2]) == [None; 3]).then_some(()));
     }

@@ -12,6 +12,7 @@ use super::peer::Peers;
 use super::purge::step_name;
 use super::state::Server;
 use super::warnings::disk_space::is_disk_full;
+use super::warnings::quota::alarm_problem;
 use crate::comparison::Comparison;
 use crate::config::Config;
 use crate::leader::quota::{Quota, StorageUsage};
@@ -30,7 +31,8 @@ impl Server {
             disk_free_bytes: replica.and_then(Replica::disk_space).map(|space| space.free),
             write_refusal: match self.local.node().is_some_and(|node| node.is_quarantined()) {
                 true => Some(WriteRefusal::MISMATCH),
-                false => write_refusal(&self.local, self.maintenance.quota()),
+                false => write_refusal(&self.local, self.maintenance.quota())
+                    .or_else(|| alarm_problem(&self.local).map(|_| WriteRefusal::ALARM)),
             },
             damaged_entries: replica.map_or(0, |replica| replica.status().damaged),
             settings: self.settings.shared.clone(),

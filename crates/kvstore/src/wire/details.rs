@@ -139,6 +139,8 @@ impl WriteRefusal {
     pub const QUOTA: WriteRefusal = WriteRefusal(Cow::Borrowed("quota"));
     /// The server is quarantined, because its data differs from that of other members.
     pub const MISMATCH: WriteRefusal = WriteRefusal(Cow::Borrowed("mismatch"));
+    /// This server leads, and an alarm of etcd's API is active.
+    pub const ALARM: WriteRefusal = WriteRefusal(Cow::Borrowed("alarm"));
 
     /// The name on the wire and in JSON.
     #[must_use]

@@ -8,7 +8,7 @@ pub(super) mod disk_space;
 pub(super) mod insecure;
 pub(super) mod new_cluster;
 pub(super) mod other_cluster;
-mod quota;
+pub(super) mod quota;
 pub(super) mod security;
 
 use std::collections::BTreeMap;

@@ -48,7 +48,7 @@ pub(super) fn prefix_quota_problem(local: &LocalMember) -> Option<String> {
 }
 
 /// The warning of a leader that refuses writes because of an alarm.
-pub(super) fn alarm_problem(local: &LocalMember) -> Option<String> {
+pub(in crate::server) fn alarm_problem(local: &LocalMember) -> Option<String> {
     local.as_leader()?;
     let alarm = local.store()?.alarms().most_severe()?;
     Some(format!(
