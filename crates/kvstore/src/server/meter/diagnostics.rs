@@ -49,12 +49,28 @@ fn running_settings(settings: &Settings) -> Vec<(String, Option<String>)> {
         }
     }
     for (name, value) in &mut all {
-        // Prefixes are parts of keys. Secrets are set as paths of files, but a URL may have one.
-        let has_login = |value: &String| value.contains("://") && value.contains('@');
-        if let Some(value) = value.as_mut().filter(|it| name.ends_with("prefixes") || has_login(it))
-        {
+        if let Some(value) = value.as_mut().filter(|value| is_private(name, value)) {
             "(omitted)".clone_into(value);
         }
     }
     all
+}
+
+/// Prefixes are parts of keys, and common names are users. Secrets are set as paths of files, but a
+/// URL may have one.
+fn is_private(name: &str, value: &str) -> bool {
+    let has_login = value.contains("://") && value.contains('@');
+    name.ends_with("prefixes") || name.ends_with("allowed_cns") || has_login
+}
+
+#[cfg(test)]
+mod tests {
+    use super::is_private;
+
+    #[test]
+    fn settings_with_user_names_are_private() {
+        assert!(is_private("tls.allowed_cns", "root, ana"));
+        assert!(is_private("tls.peer.allowed_cns", "ana"));
+        assert!(!is_private("tls.allowed_hosts", "kv1.internal"));
+    }
 }
