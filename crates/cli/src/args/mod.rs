@@ -144,7 +144,7 @@ pub(crate) struct Global {
     )]
     pub(crate) output: Format,
 
-    /// Timeout for the command, including all retries
+    /// Timeout for each request, including all retries
     #[arg(
         long,
         global = true,

@@ -82,7 +82,7 @@ spec:
           readinessProbe:
             httpGet: { path: /readyz, port: metrics }
             periodSeconds: 2
-            timeoutSeconds: 3
+            timeoutSeconds: 5
             failureThreshold: 3
           # There is no CPU limit, because throttling delays heartbeats and causes elections.
           resources:
