@@ -494,6 +494,15 @@ fn wal_dir() {
         end(&mut server, Signal::KILL);
     }
     site.sh("ls disk/wal/etcd/*.wal && ! find m0 -name '0*.wal' | grep .").expect_code(0);
+
+    let server = site.start("kvctl etcd", 0);
+    server.wait_for_text("ready to serve");
+    let status = format!("kvctl -e {} status -o json --timeout 30s", site.addresses[0][1]);
+    for directory in ["m0/member/etcd", "disk/wal/etcd"] {
+        site.sh(&status).expect_output(directory);
+        site.sh(&format!("rm -r {directory}")).expect_code(0);
+    }
+    assert!(!site.sh(&status).expect_code(0).stdout.contains("etcd_files"));
 }
 
 /// A follower stores the leader's database as `INDEX.snap.db`, and acknowledges it before it

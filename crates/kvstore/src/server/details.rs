@@ -64,11 +64,14 @@ fn reserved_members(local: &LocalMember) -> Vec<ReservedMember> {
     }))
 }
 
-/// A takeover leaves etcd's files next to the state.
+/// A takeover leaves etcd's files next to the state, and its log in a separate log directory if
+/// there is one. The report names the second directory once the first has been deleted.
 fn etcd_files(local: &LocalMember) -> Option<String> {
     local.etcd_cluster_id()?;
-    let path = std::path::absolute(local.settings.state.with_file_name("etcd")).ok()?;
-    path.join("snap").is_dir().then(|| path.display().to_string())
+    let state = Some(local.settings.state.with_file_name("etcd"));
+    let state = state.filter(|path| path.join("snap").is_dir());
+    let log = || Some(local.settings.wal_dir()?.join("etcd")).filter(|path| path.is_dir());
+    Some(std::path::absolute(state.or_else(log)?).ok()?.display().to_string())
 }
 
 fn unconnected_voters(local: &LocalMember, peers: &Peers) -> Vec<String> {
