@@ -307,7 +307,7 @@ impl World {
 
     /// One voter does not hear the leader for a while, though all others do, and then hears it
     /// again. It asks for votes, and the leader leads on, unless a learner replaces the leader in
-    /// that time.
+    /// that time, or the leader hands over to a voter with a higher priority.
     fn miss_the_leader(&mut self) -> Result<(), Broken> {
         let Some(leader) = self.leader() else { return Ok(()) };
         let Some(node) = self.servers[leader].node() else { return Ok(()) };
@@ -326,7 +326,8 @@ impl World {
         if !self.is_quorum(&rest) {
             return Ok(());
         }
-        let successors = successors_of(node);
+        let (successors, priority_transfers) =
+            (successors_of(node), self.checks.priority_transfers);
         let now = self.now();
         self.trace.tell(now, || format!("s{} does not hear s{}", deaf + 1, leader + 1));
         self.cut((leader, deaf), DEAF_MICROS);
@@ -336,6 +337,11 @@ impl World {
         // The cluster is at rest as soon as a learner has applied everything, which is just before
         // the leader promotes it. A leader that is replaced by that promotion must step down.
         if self.servers[leader].node().is_some_and(|node| is_replaced(node, &successors)) {
+            return Ok(());
+        }
+        // The priorities end shortly after the faults, but the leader can still act on the last
+        // announcement that it has received.
+        if self.checks.priority_transfers > priority_transfers {
             return Ok(());
         }
         self.checks.missed += 1;
