@@ -73,6 +73,8 @@ pub(super) fn check_constraints(
             DNSName(domain) => (domain.is_empty() || is_domain(domain)).then(|| name.clone()),
             RFC822Name(address) => is_mailbox(address).then(|| name.clone()),
             URI(uri) => uri_host(uri).filter(|it| is_domain(it) && !is_address(it)).map(URI),
+            // A value that is not decoded could spell an excluded name.
+            DirectoryName(own) if !bases.is_empty() && !is_text(own) => None,
             IPAddress(_) | DirectoryName(_) => Some(name.clone()),
             // Names of the other types identify neither a host nor a user.
             _ => return true,
@@ -170,10 +172,14 @@ pub(super) fn is_constraint(base: &GeneralName<'_>) -> bool {
             let bits = mask.flat_map(|byte| (0..8).rev().map(move |bit| (byte >> bit) & 1));
             matches!(range.len(), 8 | 32) && bits.is_sorted_by(|high, low| high >= low)
         }
-        DirectoryName(name) => name.iter_attributes().all(|it| attribute_text(it).is_some()),
+        DirectoryName(name) => is_text(name),
         GeneralName::Invalid(..) => false,
         _ => true,
     }
+}
+
+fn is_text(name: &X509Name<'_>) -> bool {
+    name.iter_attributes().all(|it| attribute_text(it).is_some())
 }
 
 fn is_domain(domain: &str) -> bool {
@@ -187,7 +193,8 @@ fn is_address(host: &str) -> bool {
 /// Quotes and escapes are refused, because they would give one address several spellings.
 fn is_mailbox(address: &str) -> bool {
     address.split_once('@').is_some_and(|(user, host)| {
-        is_domain(user) && is_alphanumeric_or(user, "!#$%&'*+-./=?^_`{|}~") && is_domain(host)
+        let is_user = is_domain(user) && is_alphanumeric_or(user, "!#$%&'*+-./=?^_`{|}~");
+        is_user && is_domain(host) && !host.contains('@')
     })
 }
 

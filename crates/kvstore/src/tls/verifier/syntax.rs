@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use x509_parser::certificate::X509Certificate;
 use x509_parser::extensions::{ParsedExtension, X509Extension};
 use x509_parser::oid_registry::OID_X509_EXT_CERTIFICATE_POLICIES;
-use x509_parser::x509::X509Version;
+use x509_parser::x509::{AttributeTypeAndValue, X509Version};
 
 use self::Shape::{Fields, List, OneOf, Optional, Rest, Tagged, Value};
 use super::chain::Fault;
@@ -44,8 +44,11 @@ const TIME: Shape = OneOf(&[Value(23, |it| is_time(it, 12)), Value(24, |it| is_t
 /// `attribute_text` checks the characters of these string types.
 const TEXT: Shape =
     OneOf(&[Tagged(12), Tagged(18), Tagged(19), Tagged(20), Tagged(22), Tagged(30)]);
-const NAME: Shape =
-    List(SEQUENCE, &Value(SET, |it| is_filled(it, &Fields(SEQUENCE, &[OID, TEXT]))));
+/// Go accepts these values without decoding them, so they never name a user. The last two are
+/// VisibleString and UniversalString.
+const OPAQUE: Shape = OneOf(&[BITS, OCTETS, Tagged(26), Tagged(28)]);
+const ATTRIBUTE: Shape = Fields(SEQUENCE, &[OID, OneOf(&[TEXT, OPAQUE])]);
+const NAME: Shape = List(SEQUENCE, &Value(SET, |it| is_filled(it, &ATTRIBUTE)));
 const ALGORITHM: Shape = Fields(SEQUENCE, &[OID, Rest]);
 const EXTENSION: Shape = Fields(SEQUENCE, &[OID, Optional(&BOOLEAN), OCTETS]);
 
@@ -111,13 +114,18 @@ pub(super) fn check(certificate: &X509Certificate<'_>) -> Result<(), Fault> {
         certificate.subject().iter_attributes().chain(certificate.issuer().iter_attributes());
     let is_valid = CERTIFICATE.matches(certificate.as_raw())
         && signature_algorithm(certificate).is_some()
-        && attributes.all(|it| attribute_text(it).is_some())
+        && attributes.all(|it| is_opaque(it) || attribute_text(it).is_some())
         && (extensions.is_empty() || certificate.version() == X509Version::V3);
     if !is_valid {
         return Err(Fault::Encoding);
     }
     let is_valid = certificate.extensions_map().is_ok() && extensions.iter().all(is_well_formed);
     if is_valid { Ok(()) } else { Err(Fault::Malformed) }
+}
+
+/// Whether the value of an attribute has one of the types of [`OPAQUE`].
+fn is_opaque(attribute: &AttributeTypeAndValue<'_>) -> bool {
+    matches!(attribute.attr_value().tag().0, 3 | 4 | 26 | 28)
 }
 
 fn is_well_formed(extension: &X509Extension<'_>) -> bool {

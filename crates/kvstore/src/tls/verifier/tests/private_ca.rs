@@ -105,7 +105,7 @@ fn the_search_among_intermediates_of_one_name_ends() {
 fn a_name_is_either_permitted_or_excluded_by_a_subtree() {
     let (email, dns, uri, ip) = (0x81, 0x82, 0x86, 0x87);
     let (inside, outside, neither) = ([true, false], [false, true], [false, false]);
-    let cases: [(u8, &[u8], &[u8], _); 13] = [
+    let cases: [(u8, &[u8], &[u8], _); 14] = [
         (dns, b"a.test", b"x.A.test", inside),
         (dns, b"a.test", b"xa.test", outside),
         (dns, b".a.test", b"a.test", outside),
@@ -117,6 +117,7 @@ fn a_name_is_either_permitted_or_excluded_by_a_subtree() {
         (email, b"a.test", b"ana@a.test", inside),
         (email, b"ana@a.test", b"eve@a.test", outside),
         (email, b"ana@a.test", b"\"ana\"@a.test", neither),
+        (email, b"a.test", b"ana@b.test@a.test", neither),
         (ip, &[10, 0, 0, 0, 255, 128, 0, 0], &[10, 127, 0, 1], inside),
         (ip, &[10, 0, 0, 0, 255, 128, 0, 0], &[10, 128, 0, 1], outside),
     ];
@@ -144,6 +145,26 @@ fn a_constraint_on_directory_names_applies_to_the_subject() {
     });
     accepts(&[&root], &[&leaf("ana", Some(&root), UNCHANGED)]);
     rejects(&[&root], &[&leaf("eve", Some(&root), UNCHANGED)], "name constraints");
+}
+
+#[test]
+fn a_value_that_is_not_decoded_is_accepted_but_escapes_no_constraint() {
+    let universal: Edit = |it| {
+        let name = rcgen::DnValue::UniversalString("eve".try_into().unwrap());
+        it.distinguished_name.push(rcgen::DnType::CommonName, name);
+    };
+    let root = ca("ca", None, UNCHANGED);
+    let eve = leaf("eve", Some(&root), universal);
+    accepts(&[&root], &[&eve]);
+    let info = crate::tls::CertificateInfo::parse(&file(&[&eve]).certificates().unwrap()[0]);
+    assert_eq!(info.unwrap().common_name, None);
+
+    let root = ca("ca", None, |it| {
+        let tags = [0x30, 0x31, 0x30, 0xa4, 0x30, 0xa1, 0x30].into_iter();
+        let common_name = b"\x06\x03\x55\x04\x03\x13\x03eve".to_vec();
+        add(it, &[2, 5, 29, 30], &tags.fold(common_name, |inner, tag| der(tag, &inner)));
+    });
+    rejects(&[&root], &[&leaf("eve", Some(&root), universal)], "name constraints");
 }
 
 #[test]
