@@ -151,7 +151,7 @@ fn a_constraint_on_directory_names_applies_to_the_subject() {
 fn a_value_that_is_not_decoded_is_accepted_but_escapes_no_constraint() {
     let universal: Edit = |it| {
         let name = rcgen::DnValue::UniversalString("eve".try_into().unwrap());
-        it.distinguished_name.push(rcgen::DnType::CommonName, name);
+        it.distinguished_name.push(DnType::CommonName, name);
     };
     let root = ca("ca", None, UNCHANGED);
     let eve = leaf("eve", Some(&root), universal);
