@@ -83,6 +83,11 @@ impl World {
             return Ok(true);
         }
         for alarm in ALARMS {
+            // A busy server gets no request, and the previous request can have made it busy.
+            let idle_at = self.servers[server].busy_until;
+            while self.now() < idle_at {
+                self.step()?;
+            }
             let command = Extension::ClearAlarm(alarm).to_bytes(None);
             self.submit_to_leader(server, AlarmRequest::Change, command)?;
         }
