@@ -401,7 +401,7 @@ impl World {
     /// Whether a cluster of these members can count on a server.
     fn counts(&self, listed: &Configuration, server: usize) -> bool {
         let member = self.servers[server].member();
-        listed.contains(member) && !self.budget.is_lost(member)
+        listed.contains(member) && !self.budget.is_lost(member) && !self.is_stranded(server)
     }
 
     fn is_at_rest(&self, servers: &[usize]) -> bool {

@@ -45,6 +45,18 @@ impl World {
         self.plan.closed_dials & bit(path) != 0
     }
 
+    /// Whether the leader and a new member cannot connect: the leader cannot dial it, and it has
+    /// restarted with an empty log and without the leader in its configuration file. It must catch
+    /// up once the dials are open.
+    pub(super) fn is_stranded(&self, server: usize) -> bool {
+        let it = &self.servers[server];
+        let is_empty = it.node().is_some_and(|node| node.last().index.0 == 0);
+        self.leader().is_some_and(|leader| {
+            let is_configured = !it.joins && leader < self.plan.founders;
+            is_empty && !is_configured && self.is_dial_closed((leader, server))
+        })
+    }
+
     /// Whether no other server can dial this one.
     pub(super) fn is_port_closed(&self, server: usize) -> bool {
         self.others(server).all(|other| self.is_dial_closed((other, server)))
