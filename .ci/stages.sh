@@ -326,9 +326,11 @@ run_interop() { tests/interop/run "$1"; }
 
 run_fuzz() {
     local corpus=$CARGO_TARGET_DIR/fuzz/corpus/$1 tools=$CARGO_TARGET_DIR/tools
-    # The sanitizers are unstable options of the compiler.
-    export PATH=$PATH:$tools/bin RUSTC_BOOTSTRAP=1
+    export PATH=$PATH:$tools/bin
     has cargo-fuzz || cargo install --locked --debug --root "$tools" cargo-fuzz@0.13.1
+    # The sanitizers are unstable options of the compiler. With this variable, the installation
+    # would fail, because a dependency then uses attributes that the compiler no longer has.
+    export RUSTC_BOOTSTRAP=1
     # New inputs go into a copy, so that the corpus of the repository stays small.
     mkdir -p "$corpus"
     if [ -d "fuzz/corpus/$1" ]; then cp -r "fuzz/corpus/$1/." "$corpus"; fi
