@@ -89,6 +89,9 @@ impl World {
             return Ok(());
         }
         let all: Vec<usize> = (0..self.servers.len()).collect();
+        if self.may_lack_trusted_quorum() {
+            self.plan.closed_dials = 0;
+        }
         self.come_to_rest(WHO, &all)?;
         self.empty_quota(WHO, &all)?;
         self.check_service(WHO, &all)?;

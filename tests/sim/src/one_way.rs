@@ -3,12 +3,13 @@
 
 use kvstore::store::FeatureLevel;
 use raft::driver::Input;
-use raft::node::Member;
+use raft::node::{Member, Voter};
 use wal::sim_disk::Random;
 
 use super::network::{ConnectionKey, Path, Purpose};
 use super::plan::{FaultKind, NEVER, Plan, SERVERS_MAX};
 use super::rng::RandomExt;
+use super::server::number_of;
 use super::world::World;
 use crate::check::Broken;
 
@@ -54,6 +55,17 @@ impl World {
         self.leader().is_some_and(|leader| {
             let is_configured = !it.joins && leader < self.plan.founders;
             is_empty && !is_configured && self.is_dial_closed((leader, server))
+        })
+    }
+
+    /// Whether a change to a single voter is unfinished, and an old voter cannot dial that one. The
+    /// old voter may have the longest log, but must not trust a vote that could come from a copy,
+    /// because the original could be leading alone.
+    pub(super) fn may_lack_trusted_quorum(&self) -> bool {
+        self.budget.in_force().any(|members| {
+            let [only] = members.voters() else { return false };
+            let path = |old: &Voter| (number_of(old.member.id), number_of(only.member.id));
+            members.outgoing().iter().any(|old| self.is_dial_closed(path(old)))
         })
     }
 
