@@ -327,7 +327,7 @@ run_interop() { tests/interop/run "$1"; }
 run_fuzz() {
     local corpus=$CARGO_TARGET_DIR/fuzz/corpus/$1 tools=$CARGO_TARGET_DIR/tools
     export PATH=$PATH:$tools/bin
-    has cargo-fuzz || cargo install --locked --debug --root "$tools" cargo-fuzz@0.13.1
+    has cargo-fuzz || cargo install --locked --debug --root "$tools" cargo-fuzz@0.13.2
     # The sanitizers are unstable options of the compiler. With this variable, the installation
     # would fail, because a dependency then uses attributes that the compiler no longer has.
     export RUSTC_BOOTSTRAP=1
