@@ -55,7 +55,7 @@ impl World {
     }
 
     /// Whether a server has something to say to another, as far as it knows.
-    fn seeks(&self, from: usize, to: usize) -> bool {
+    pub(super) fn seeks(&self, from: usize, to: usize) -> bool {
         let it = &self.servers[from];
         let Some(host) = it.host() else { return false };
         // One that is to be taken in was told where the others listen.

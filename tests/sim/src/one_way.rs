@@ -46,15 +46,16 @@ impl World {
         self.plan.closed_dials & bit(path) != 0
     }
 
-    /// Whether the leader and a new member cannot connect: the leader cannot dial it, and it has
-    /// restarted with an empty log and without the leader in its configuration file. It must catch
-    /// up once the dials are open.
+    /// Whether the leader and a new member cannot connect: the leader cannot dial it, its log is
+    /// empty, and it knows the leader's address neither from its configuration file nor from
+    /// another server. It must catch up once the dials are open.
     pub(super) fn is_stranded(&self, server: usize) -> bool {
         let it = &self.servers[server];
         let is_empty = it.node().is_some_and(|node| node.last().index.0 == 0);
         self.leader().is_some_and(|leader| {
             let is_configured = !it.joins && leader < self.plan.founders;
-            is_empty && !is_configured && self.is_dial_closed((leader, server))
+            let knows_leader = is_configured || self.seeks(server, leader);
+            is_empty && !knows_leader && self.is_dial_closed((leader, server))
         })
     }
 
