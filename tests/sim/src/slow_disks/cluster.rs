@@ -50,7 +50,7 @@ pub(super) struct Cluster {
     pub(super) rng: Random,
     /// The latest write that the client has seen applied, and when.
     pub(super) acknowledged: (Index, u64),
-    pub(super) priority_transfers: u64,
+    transfers: Vec<TransferReason>,
 }
 
 fn log_options() -> LogOptions {
@@ -122,8 +122,8 @@ impl Cluster {
             }
         };
         let (servers, clock) = ((0..count).map(create).collect(), Arc::default());
-        let (acknowledged, priority_transfers) = Default::default();
-        let mut cluster = Cluster { servers, links, clock, rng, acknowledged, priority_transfers };
+        let (acknowledged, transfers) = Default::default();
+        let mut cluster = Cluster { servers, links, clock, rng, acknowledged, transfers };
         (0..count).try_for_each(|server| cluster.start(server))?;
         Ok(cluster)
     }
@@ -172,6 +172,11 @@ impl Cluster {
         leaders.map(|(server, node)| (server, node.term())).max_by_key(|(_, term)| *term)
     }
 
+    /// How many transfers of the leadership have begun for this reason.
+    pub(super) fn transfers(&self, reason: TransferReason) -> usize {
+        self.transfers.iter().filter(|it| **it == reason).count()
+    }
+
     pub(super) fn purge(&mut self, server: usize) {
         self.servers[server].process.iter_mut().for_each(|(it, _)| it.replica_mut().purge());
     }
@@ -214,11 +219,11 @@ impl Cluster {
                     _ => {}
                 }
             }
-            let is_for_priority = |event: &Event| {
-                matches!(event, Event::TransferBegun { reason: TransferReason::Priority, .. })
-            };
-            self.priority_transfers +=
-                driver.take_events().iter().filter(|it| is_for_priority(it)).count() as u64;
+            for event in driver.take_events() {
+                if let Event::TransferBegun { reason, .. } = event {
+                    self.transfers.push(reason);
+                }
+            }
         }
     }
 }

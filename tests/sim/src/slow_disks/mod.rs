@@ -5,7 +5,7 @@
 
 mod cluster;
 
-use raft::node::Term;
+use raft::node::{Term, TransferReason};
 use wal::sim_disk::Random;
 
 use self::cluster::{Cluster, WRITE_EVERY};
@@ -114,6 +114,10 @@ impl Workload {
             server.sync_ticks = sync_ticks + self.cluster.rng.below(sync_ticks / 4);
         }
         self.keep_leader(SLOW_CLUSTER_SERVES, 5 * sync_ticks)?;
+        // Even a transfer that fails delays the writes.
+        if self.cluster.transfers(TransferReason::SlowDisk) > 0 {
+            return Err(Broken::new(SLOW_CLUSTER_SERVES, "a transfer to a slow voter has begun"));
+        }
         self.await_write(SLOW_CLUSTER_SERVES, 2 * sync_ticks)?;
         self.await_read(SLOW_CLUSTER_SERVES, self.leader().0)?;
         self.replace_leader(sync_ticks)?;
@@ -174,7 +178,7 @@ impl Workload {
             self.cluster.cut_power(preferred);
             self.await_write("liveness", 20 * TIMEOUT)?;
         }
-        match self.cluster.priority_transfers {
+        match self.cluster.transfers(TransferReason::Priority) {
             0 => return Err(Broken::new(PREFERRED_LEADS, "there was no transfer")),
             1 => {}
             count => return Err(Broken::new(NO_FLAPPING, format!("{count} transfers"))),
