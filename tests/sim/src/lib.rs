@@ -45,6 +45,7 @@ mod convergence;
 mod corpus;
 mod damage;
 mod diagram;
+mod evicted_session;
 mod exit;
 mod faults;
 mod foreign_peers;

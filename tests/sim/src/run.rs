@@ -150,6 +150,7 @@ fn run_world(script: &Script, switches: Switches, watch: Watch) -> (Result<(), B
         world.checks.check_only_voter(script.seed)?;
         world.checks.check_slow_links(script.seed)?;
         world.checks.check_slow_disks(script.seed)?;
+        world.checks.check_evicted_session(script.seed)?;
         world.checks.check_majority_rollback(script.seed)?;
         world.checks.check_full_disk(script.seed)
     }));

@@ -11,8 +11,8 @@ use super::Broken;
 use super::selections::KEEPS_RESULTS;
 use model::refusal_of;
 
-const ONCE: &str = "a forwarded write is applied once";
-const TRUTH: &str = "a forwarded write is reported truthfully";
+pub(crate) const ONCE: &str = "a forwarded write is applied once";
+pub(crate) const TRUTH: &str = "a forwarded write is reported truthfully";
 
 /// A byte that every forwarded write except a compaction contains, so that most other commands
 /// need not be decoded.

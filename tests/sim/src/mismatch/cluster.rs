@@ -19,17 +19,25 @@ use kvstore::store::{Leases, Store, StoreLimits};
 use kvstore::wire::admin::MemberChange;
 use kvstore::wire::digest::DigestMessage;
 use kvstore::wire::response::LeaderHint;
+use raft::bootstrap::InitialCluster;
 use raft::driver::{Driver, Input};
-use raft::node::{Change, Config, Envelope, Incarnation, Index, Member, NodeId};
-use raft::replica::{Carried, Replica, SnapshotEnvelope, Transport};
+use raft::node::{
+    Change, Config, Configuration, Envelope, Incarnation, Index, Member, NodeId, Voter,
+};
+use raft::replica::{Carried, Replica, SnapshotEnvelope, Token, Transport};
 use raft::storage::{DataDir, LogOptions, Preallocation};
 use wal::sim_disk::SimDisk;
 
 use crate::host::service_options;
+use crate::server::{address, name_of};
 
 pub(crate) const TICK: Duration = Duration::from_millis(10);
 const COMPARE_EVERY: Duration = Duration::from_secs(4);
 const SEGMENT_BYTES: u64 = 64 << 10;
+pub(crate) const SESSIONS_MAX: u64 = 16;
+
+/// The service has no request with this token.
+pub(crate) const OPERATOR: Token = Token(1 << 32);
 
 pub(crate) enum Packet {
     Raft(Input),
@@ -54,7 +62,7 @@ impl Transport for Outbox {
 
 /// What a client has requested.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Probe {
+pub(crate) enum Probe {
     Read,
     StaleRead,
     Watch,
@@ -70,17 +78,17 @@ impl Requester for Probe {
     }
 }
 
-pub(super) struct Process {
-    pub(super) service: Service<Probe>,
-    pub(super) host: ProcessHost,
+pub(crate) struct Process {
+    pub(crate) service: Service<Probe>,
+    pub(crate) host: ProcessHost,
     comparison: Comparison,
     data_dir: DataDir,
     millis: Arc<AtomicU64>,
 }
 
-pub(super) struct ProcessHost {
-    pub(super) driver: Driver<Machine>,
-    pub(super) outbox: Outbox,
+pub(crate) struct ProcessHost {
+    pub(crate) driver: Driver<Machine>,
+    pub(crate) outbox: Outbox,
     inbox: Vec<Input>,
     maintenance: Maintenance,
     peers: KnownPeers,
@@ -95,11 +103,33 @@ pub(crate) fn open(disk: &SimDisk, id: NodeId) -> DataDir {
     DataDir::open(disk.disk(), id, "sim", || Incarnation(1)).expect("the directory is intact")
 }
 
+pub(crate) fn member(server: usize) -> Member {
+    Member { id: name_of(server), incarnation: Incarnation(1) }
+}
+
+/// The first three servers found the cluster, and the others wait to be added.
+pub(crate) fn create_disks(count: usize) -> Vec<SimDisk> {
+    let voters = (0..3).map(|it| Voter { member: member(it), address: address(it) });
+    let configuration = Configuration::new(voters.collect()).expect("it is valid");
+    let cluster = InitialCluster { name: "sim".into(), configuration };
+    let disks = Vec::from_iter((0..count).map(|_| SimDisk::new()));
+    for (server, disk) in disks.iter().enumerate() {
+        let mut data_dir = open(disk, name_of(server));
+        match server < 3 {
+            true => data_dir.create_cluster(cluster.clone(), &log_options()),
+            false => data_dir.join(cluster.clone(), &log_options()),
+        }
+        .expect("the disk works");
+    }
+    disks
+}
+
 impl Process {
-    pub(super) fn start(disk: &SimDisk, id: NodeId, seed: u64) -> Process {
+    pub(crate) fn start(disk: &SimDisk, id: NodeId, seed: u64) -> Process {
         let data_dir = open(disk, id);
-        let loaded =
-            data_dir.load(&log_options(), || Machine::new(Store::new(StoreLimits::default())));
+        let mut limits = StoreLimits::default();
+        limits.sessions.sessions_max = SESSIONS_MAX;
+        let loaded = data_dir.load(&log_options(), || Machine::new(Store::new(limits)));
         let mut config = Config::new(data_dir.identity().member, data_dir.identity().boot);
         (config.snapshot_every_bytes, config.tail_bytes) = (SEGMENT_BYTES, SEGMENT_BYTES / 4);
         config.pinned_bytes_max = SEGMENT_BYTES;
@@ -121,11 +151,11 @@ impl Process {
         Process { service: Service::new(service_options(seed)), host, comparison, data_dir, millis }
     }
 
-    pub(super) fn now(&self) -> Duration {
+    pub(crate) fn now(&self) -> Duration {
         Duration::from_millis(self.millis.load(Ordering::Relaxed))
     }
 
-    pub(super) fn receive(&mut self, from: Member, packet: Packet) {
+    pub(crate) fn receive(&mut self, from: Member, packet: Packet) {
         let (now, host) = (self.now(), &mut self.host);
         match packet {
             Packet::Raft(input) => host.inbox.push(input),
@@ -150,7 +180,7 @@ impl Process {
     }
 
     /// Lets a tick pass, and returns the responses to clients.
-    pub(super) fn turn(&mut self) -> Vec<(Probe, Result<Response, ServiceError>)> {
+    pub(crate) fn turn(&mut self) -> Vec<(Probe, Result<Response, ServiceError>)> {
         self.millis.fetch_add(TICK.as_millis() as u64, Ordering::Relaxed);
         let (now, host) = (self.now(), &mut self.host);
         self.service.before_turn(host, now);
@@ -170,7 +200,7 @@ impl Process {
         host.driver.run_jobs();
         let (mut completions, events) = (host.driver.take_completions(), host.driver.take_events());
         completions.retain(|completion| !host.maintenance.on_completion(completion, now));
-        completions.retain(|completion| completed_number(completion) != super::OPERATOR.0);
+        completions.retain(|completion| completed_number(completion) != OPERATOR.0);
         self.service.after_turn(host, now, &events, completions);
         assert_eq!(self.service.check_invariants(), Ok(()));
         self.service.take_responses().collect()

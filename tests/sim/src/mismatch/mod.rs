@@ -17,15 +17,11 @@ use kvstore::store::command::{self, Command, CommandLimits};
 use kvstore::store::{Action, Condition, FeatureLevel, LeaseId, Revision, Store, Ttl, View};
 use kvstore::wire::lease::LeaseSubject;
 use kvstore::wire::request::Consistency;
-use raft::bootstrap::InitialCluster;
 use raft::driver::Input;
-use raft::node::{
-    Change, Configuration, Entry, Incarnation, Member, Message, Node, Payload, RoleName, Voter,
-};
-use raft::replica::Token;
+use raft::node::{Change, Entry, Message, Node, Payload, RoleName};
 use wal::sim_disk::{Random, SimDisk};
 
-use self::cluster::{Packet, Probe, Process, TICK, log_options, open};
+use self::cluster::{OPERATOR, Packet, Probe, Process, TICK, create_disks, member};
 use crate::check::Broken;
 use crate::checks::Checks;
 use crate::rng::RandomExt;
@@ -49,9 +45,6 @@ const PATIENCE: Duration = Duration::from_secs(300);
 
 /// The three voters, two servers that may be added, and one that may replace the wrong voter.
 const SERVERS: usize = 6;
-
-/// The service has no request with this token.
-const OPERATOR: Token = Token(1 << 32);
 
 impl Checks {
     pub(crate) fn check_mismatch(&mut self, seed: u64) -> Result<(), Broken> {
@@ -79,10 +72,6 @@ struct Scenario {
     serving: BTreeSet<usize>,
 }
 
-fn member(server: usize) -> Member {
-    Member { id: name_of(server), incarnation: Incarnation(1) }
-}
-
 fn lease() -> LeaseId {
     LeaseId::new(7).expect("it is not 0")
 }
@@ -106,21 +95,9 @@ fn alter(entry: &Entry) -> Entry {
 
 impl Scenario {
     fn new(seed: u64) -> Scenario {
-        let voters = (0..3).map(|it| Voter { member: member(it), address: address(it) });
-        let configuration = Configuration::new(voters.collect()).expect("it is valid");
-        let cluster = InitialCluster { name: "sim".into(), configuration };
-        let disks = Vec::from_iter((0..SERVERS).map(|_| SimDisk::new()));
-        for (server, disk) in disks.iter().enumerate() {
-            let mut data_dir = open(disk, name_of(server));
-            match server < 3 {
-                true => data_dir.create_cluster(cluster.clone(), &log_options()),
-                false => data_dir.join(cluster.clone(), &log_options()),
-            }
-            .expect("the disk works");
-        }
         Scenario {
             rng: Random::new(seed),
-            disks,
+            disks: create_disks(SERVERS),
             processes: (0..SERVERS).map(|_| None).collect(),
             ticks: 0,
             wrong: None,
@@ -263,7 +240,10 @@ impl Scenario {
     fn tick(&mut self) -> Result<(), Broken> {
         self.ticks += 1;
         let server = self.rng.below(SERVERS as u64) as usize;
-        if self.is_live && self.rng.below(1000) == 0 && self.processes[server].is_some() {
+        // A restart would hide that the wrong server does not give up the leadership by itself.
+        let is_spared = || !self.is_disputed && [self.wrong, self.leader()] == [Some(server); 2];
+        let may_restart = self.is_live && self.processes[server].is_some() && !is_spared();
+        if may_restart && self.rng.below(1000) == 0 {
             self.stop(server);
             self.start(server);
         }
