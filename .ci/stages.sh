@@ -194,12 +194,22 @@ stage_robustness() {
         -duration 0 -seed "$PROPTEST_RNG_SEED"
 }
 
-# Damages stopped servers in 150 ways, fills disks with 30 bursts, and crashes servers 200 times.
-stage_faults() {
+# Damages the files of stopped servers in 150 ways.
+stage_damage() {
     [ "$(id -u)" = 0 ] || skip "needs root"
     FAULT_SEEDS=0..100 cargo_test --test servers -- damage::seeded::a_damaged_single
     FAULT_SEEDS=0..50 cargo_test --test servers -- damage::seeded::a_damaged_member
+}
+
+# Fills disks with 30 bursts of writes.
+stage_full_disks() {
+    [ "$(id -u)" = 0 ] || skip "needs root"
     FAULT_SEEDS=0..30 cargo_test --test system -- --test-threads 1 bursts::
+}
+
+# Crashes servers 200 times.
+stage_power_loss() {
+    [ "$(id -u)" = 0 ] || skip "needs root"
     FAULT_SEEDS=0..100 cargo_test --test system -- power_loss::
 }
 
