@@ -108,11 +108,13 @@ impl CompressedSuffix {
     }
 
     /// The memory that it takes.
+    #[cfg(feature = "service")]
     pub(crate) fn bytes(&self) -> usize {
         self.block.capacity()
     }
 
     /// The whole command of a compressed entry.
+    #[cfg(feature = "service")]
     pub(crate) fn of_entry(entry: &[u8]) -> Option<Self> {
         let (block, expanded_bytes) = parse(entry)?;
         Some(Self { block: block.to_vec(), expanded_bytes })
