@@ -25,6 +25,9 @@ use crate::stored_values::loaded;
 /// One in so many seeds runs this after its cluster has run.
 const EVERY_SEEDS: u64 = 8;
 
+/// So many entries of filler take many times the log that a leader keeps.
+const ENTRIES_MAX: u64 = 500;
+
 const PATIENCE_TICKS: u64 = 3000;
 const KEY: &[u8] = b"key";
 
@@ -78,6 +81,9 @@ impl Scenario {
             self.processes[leader].host.push(Input::propose(OPERATOR, put(Some(tag), b"")));
         }
         while self.node(leader).term_at(last).is_some() {
+            if self.node(leader).last().index.0 > last.0 + ENTRIES_MAX {
+                return Err(Broken::new("liveness", "the leader does not discard its log"));
+            }
             let filler = Vec::from_iter((0..1000).flat_map(|_| self.rng.draw().to_le_bytes()));
             self.commit(leader, put(None, &filler))?;
         }
