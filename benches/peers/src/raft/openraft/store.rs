@@ -11,7 +11,7 @@ use bytes::Bytes;
 use futures_util::{Stream, TryStreamExt};
 use openraft::entry::RaftEntry;
 use openraft::impls::leader_id_adv::LeaderId;
-use openraft::impls::{InlineBatch, OneshotResponder};
+use openraft::impls::{ChangeMembers, InlineBatch, Membership, OneshotResponder};
 use openraft::storage::{
     EntryResponder, IOFlushed, LogState, RaftLogReader, RaftLogStorage, RaftSnapshotBuilder,
     RaftStateMachine,
@@ -43,7 +43,9 @@ impl RaftTypeConfig for Types {
     type Term = u64;
     type LeaderId = LeaderId<u64, u64>;
     type Vote = openraft::impls::Vote<Self::LeaderId>;
-    type Payload = EntryPayload<Command, u64, ()>;
+    type Membership = Membership<u64, ()>;
+    type MembershipEdit = ChangeMembers<u64, ()>;
+    type Payload = EntryPayload<Command, Self::Membership>;
     type Entry = openraft::type_config::alias::DefaultEntryOf<Self>;
     type Responder<T>
         = OneshotResponder<Self, T>
