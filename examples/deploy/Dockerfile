@@ -1,6 +1,6 @@
 # An image with the kvctl server and client. Build it in the root of the repository:
 #
-#   docker build -f examples/deploy/Dockerfile -t kvctl:0.2.0 \
+#   docker build -f examples/deploy/Dockerfile -t kvctl:0.3.0 \
 #       --build-arg KVCTL_BUILD_COMMIT="$(git rev-parse --short=8 HEAD)" .
 
 FROM docker.io/library/rust:1.100-slim-bookworm AS build

@@ -12,7 +12,7 @@ resources:
 images:
   # Add `newName` with the name of the image in your registry.
   - name: kvctl
-    newTag: 0.2.0
+    newTag: 0.3.0
 configMapGenerator:
   - name: kvctl
     files: [cluster.toml]
