@@ -51,6 +51,28 @@ export class Firefox extends Sandbox {
   type(text) {
     const actions = [...text].flatMap((value) =>
       [{ type: "keyDown", value }, { type: "keyUp", value }]);
+    return this.#performKeys(actions);
+  }
+
+  /** Presses Ctrl and a letter. */
+  shortcut(letter) {
+    const control = "\ue009";
+    return this.#performKeys([
+      ...[control, letter].map((value) => ({ type: "keyDown", value })),
+      ...[letter, control].map((value) => ({ type: "keyUp", value })),
+    ]);
+  }
+
+  /** Pastes through the browser's own clipboard into the element that has the focus. */
+  async paste(text) {
+    const expression = `navigator.clipboard.writeText(${JSON.stringify(text)})`;
+    const target = { context: this.#context };
+    const request = { expression, target, awaitPromise: true, userActivation: true };
+    assert.equal((await this.#call("script.evaluate", request)).type, "success");
+    await this.shortcut("v");
+  }
+
+  #performKeys(actions) {
     const keyboard = { type: "key", id: "keyboard", actions };
     return this.#call("input.performActions", { context: this.#context, actions: [keyboard] });
   }

@@ -39,3 +39,24 @@ test("Firefox shows every view, and searches, edits and restores a key", async (
   await firefox.sees(".clients-status", "per second");
   assert.deepEqual(firefox.problems, []);
 });
+
+test("Firefox saves what was pasted, also after a cut and an undo", async (t) => {
+  const [cluster, firefox] = [new Cluster(), new Firefox()];
+  t.after(() => Promise.all([firefox.stop(), cluster.stop()]));
+  await Promise.all([cluster.start(), firefox.start()]);
+  const [key, value] = ["C:\\x64\t\n", "a\r\nb\nc\r\n"];
+  await firefox.goto(`${cluster.url}#/keys?action=new`);
+  await firefox.click(".editor input.mono");
+  await firefox.paste(key);
+  await firefox.click("textarea");
+  await firefox.paste(value);
+  await firefox.paste("\r\x1b");
+  for (const letter of "axzaxvv") await firefox.shortcut(letter);
+  await firefox.click("button", "Create");
+  await firefox.sees(".notice", "Saved.");
+  const { entries } = await (await fetch(`${cluster.url}v1/kv`)).json();
+  assert.deepEqual(entries.map((it) => it.key ?? String(Buffer.from(it.key_hex, "hex"))), [key]);
+  const stored = await fetch(`${cluster.url}v1/kv/${encodeURIComponent(key)}`);
+  assert.equal(await stored.text(), `${value}\r\x1b`.repeat(2));
+  assert.deepEqual(firefox.problems, []);
+});

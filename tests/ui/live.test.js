@@ -58,6 +58,43 @@ test("a hidden tab closes its watch, and catches up when it is shown", async (t)
   await hasTexts(changes.locator(".preview"), ["1"]);
 });
 
+test("a list that does not follow changes is not called live", async (t) => {
+  const cluster = await startCluster(t);
+  await put(cluster, "a", "1");
+  const { page, rows, field, sees, seesState } = await openKeys(t, cluster);
+  await seesState("Live");
+  // The server ends a page like this when a search has reached its limit of work.
+  await page.route(/search=a/, (route) => route.fulfill({
+    json: { revision: 2, entries: [], more: !route.request().url().includes("cursor"), cursor: 1 },
+  }));
+  await field("Search").fill("a");
+  await sees("A search of this many keys does not follow changes.");
+  await seesState("List not updating");
+  await field("Search").fill("");
+  await hasTexts(rows, ["a"]);
+  await seesState("Live");
+
+  await page.route("**/v1/kv?*", (route) => route.fulfill({ status: 503 }));
+  await put(cluster, "b", "1");
+  await seesState("List not updating");
+  await page.unroute("**/v1/kv?*");
+  await hasTexts(rows, ["a", "b"]);
+  await seesState("Live");
+});
+
+test("the history shows a key that was created and deleted between two reads", async (t) => {
+  const cluster = await startCluster(t);
+  const { page, history, sees, seesState } = await openKeys(t, cluster, "key=a");
+  await seesState("Live");
+  await sees("There are no changes.");
+  const { promise: isDeleted, resolve } = Promise.withResolvers();
+  await page.route("**/v1/kv?key=a", (route) => isDeleted.then(() => route.continue()));
+  await put(cluster, "a", "1");
+  await cluster.kvctl("del", "a");
+  resolve();
+  await hasTexts(history.locator(".badge"), ["deleted", "created"]);
+});
+
 test("a busy prefix is polled, and is watched again when it is calm", async (t) => {
   const cluster = await startCluster(t);
   const { page, value, changes, seesState } = await openKeys(t, cluster, "key=k0");

@@ -99,6 +99,47 @@ test("a read-only user can neither edit nor see other keys", async (t) => {
   assert.doesNotMatch(await page.content(), /hello/);
 });
 
+test("the search of a reader of one prefix is live, whichever key is selected", async (t) => {
+  const cluster = await startWithAuth(t, ["read --prefix app/"]);
+  const keys = await openKeys(t, cluster, "search=port&key=app/port");
+  const { page, rows, changes, button, seesState } = keys;
+  await logIn(keys, "ana");
+  await seesState("Live");
+  await hasTexts(rows, ["app/port"]);
+  await cluster.kvctl(...AS_ROOT, "set", "app/export", "1");
+  await hasTexts(changes.getByRole("link"), ["app/export"]);
+  await hasTexts(rows, ["app/export", "app/port"]);
+
+  await button("Close").click();
+  await page.locator(".key-title").waitFor({ state: "detached" });
+  await cluster.kvctl(...AS_ROOT, "del", "app/port");
+  await hasTexts(rows, ["app/export"]);
+  await seesState("Live");
+});
+
+test("a search that no single watch covers is polled, and does not say Live", async (t) => {
+  const cluster = await startWithAuth(t, ["read --prefix app/", "read --range r1 r3"]);
+  const keys = await openKeys(t, cluster, "search=r&key=app/port");
+  const { rows, seesState } = keys;
+  await logIn(keys, "ana");
+  await hasTexts(rows, ["app/port", "r1", "r2/a"]);
+  await seesState("Refreshing periodically");
+  await cluster.kvctl(...AS_ROOT, "del", "r1");
+  await hasTexts(rows, ["app/port", "r2/a"]);
+});
+
+test("a live view follows permissions for keys that it does not watch", async (t) => {
+  const cluster = await startWithAuth(t, ["read --prefix app/"]);
+  const keys = await openKeys(t, cluster, "key=app/port");
+  const { rows, seesState } = keys;
+  await logIn(keys, "ana");
+  await seesState("Live");
+  await cluster.kvctl(...AS_ROOT, "role", "grant-permission", "team", "read", "motd");
+  await hasTexts(rows, ["app/", "motd"]);
+  await cluster.kvctl(...AS_ROOT, "role", "revoke-permission", "team", "motd");
+  await hasTexts(rows, ["app/"]);
+});
+
 test("a restricted user is offered only the views that work", async (t) => {
   const cluster = await startWithAuth(t, ["read --prefix app/", "read motd"]);
   const keys = await openKeys(t, cluster);

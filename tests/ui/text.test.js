@@ -39,7 +39,7 @@ test("text in any script is the same in the list, the previews and the editor", 
   await field("Value").fill("\\n");
   await button("Create").click();
   await hasTexts(value, ["\\n"]);
-  assert.equal(await valueOf(cluster, "D:\\temp\\new!"), "\\n");
+  assert.equal(await valueOf(cluster, "D:\\temp\\new\\x21"), "\\n");
 });
 
 test("control characters are marked, and a preview ends between characters", async (t) => {

@@ -3,6 +3,7 @@
 
 import { ApiError, requestJson } from "../api.js";
 import { el, keyedList, setText } from "../dom.js";
+import { ExactField, withSymbols } from "../keys/encoding.js";
 import { createPanel } from "./panel.js";
 
 /** @import { Cluster } from "../cluster/types.js" */
@@ -25,9 +26,8 @@ export function createClient(signal) {
   const showServers = keyedList(server, (/** @type {string} */ id) => id, (id) => {
     return { element: el("option", {}, id) };
   });
-  const text = { autocomplete: "off", autocapitalize: "off", spellcheck: "false" };
-  const key = el("input", { ...text, value: "x", required: true });
-  const value = el("input", { ...text, value: "1" });
+  const [key, value] = [new ExactField("input", { required: true }), new ExactField("input", {})];
+  [key.text, value.text] = ["x", "1"];
   const write = el("button", { class: "primary" }, "Write");
   const read = el("button", {}, "Read");
   const help = "Read from the server's memory, without confirming with a majority";
@@ -38,10 +38,10 @@ export function createClient(signal) {
   const onsubmit = (event) => {
     event.preventDefault();
     const isRead = event.submitter === read || event.submitter === staleRead;
-    const target = { server: server.value, key: key.value, isStale: event.submitter === staleRead };
-    void send(isRead ? target : { ...target, value: value.value });
+    const target = { server: server.value, key: key.text, isStale: event.submitter === staleRead };
+    void send(isRead ? target : { ...target, value: value.text });
   };
-  const fields = Object.entries({ Server: server, Key: key, Value: value })
+  const fields = Object.entries({ Server: server, Key: key.element, Value: value.element })
     .map(([name, input]) => el("label", { class: "field" }, el("span", {}, name), input));
   const form = el(
     "form",
@@ -68,7 +68,7 @@ function createSender(results, signal) {
     const { server, key, value, isStale } = operation;
     const command = value === undefined ? `get ${key}` : `set ${key} ${value}`;
     const outcome = el("span", {}, "waiting…");
-    const asked = el("code", {}, `${server}: ${command}${isStale ? " --stale" : ""}`);
+    const asked = el("code", {}, `${server}: ${withSymbols(command)}${isStale ? " --stale" : ""}`);
     const item = el("li", { class: "notice", "aria-busy": "true" }, asked, " ", outcome);
     results.prepend(item);
     inFlight += 1;
@@ -100,7 +100,7 @@ async function perform({ server, key, value, isStale }, signal) {
     if (value !== undefined) return ["ok", "Committed."];
     if (text === null) return ["ok", "The key does not exist."];
     const rest = text.length > VALUE_CHARACTERS_MAX ? "…" : "";
-    return ["ok", `The value is “${text.slice(0, VALUE_CHARACTERS_MAX)}${rest}”.`];
+    return ["ok", `The value is “${withSymbols(text.slice(0, VALUE_CHARACTERS_MAX))}${rest}”.`];
   } catch (error) {
     const status = error instanceof ApiError ? error.status : 0;
     if (value !== undefined && (status === 0 || status === 504)) {

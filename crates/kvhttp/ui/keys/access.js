@@ -124,10 +124,10 @@ function merge(sorted) {
 }
 
 /**
- * @param {Range[]} merged
+ * @param {Range[]} merged No two of them overlap or touch.
  * @param {Range} range
  */
-function covers(merged, range) {
+export function covers(merged, range) {
   return merged.some((it) => it.start <= range.start && range.end <= it.end);
 }
 

@@ -23,11 +23,11 @@ const INVALID_BYTE_BASE = 0xdc00;
  */
 export const CONTROLS = "[\\p{Cc}\\p{Cs}\\u2028-\\u202e\\u2066-\\u2069\\ufeff]";
 
-const ESCAPED_IN_KEY = new RegExp(`${CONTROLS}|\\\\(?=x[\\da-fA-F]{2})`, "gu");
-const ESCAPED_IN_VALUE = new RegExp(`(?![\\n\\t])${CONTROLS}|\\\\`, "gu");
+const ESCAPED_IN_LINE = new RegExp(`${CONTROLS}|\\\\`, "gu");
+const ESCAPED_IN_LINES = new RegExp(`(?![\\n\\t])${CONTROLS}|\\\\`, "gu");
 
 /** @type {Record<string, string>} */
-const ESCAPES = { "\\": "\\\\", "\r": "\\r" };
+const ESCAPES = { "\\": "\\\\", "\n": "\\n", "\r": "\\r", "\t": "\\t" };
 
 /** @type {Record<string, string>} */
 const ESCAPED = { "\\": "\\", n: "\n", r: "\r", t: "\t" };
@@ -69,6 +69,16 @@ export function toLenientText(bytes) {
     String.fromCharCode(...[...sequence].map((it) => INVALID_BYTE_BASE + it.charCodeAt(0)));
   return toText(bytes) ?? bytes.replace(SEQUENCE, (sequence) =>
     (sequence.length > 1 ? toText(sequence) : null) ?? invalid(sequence));
+}
+
+/**
+ * The inverse of `toLenientText`.
+ * @param {string} text
+ * @returns {Bytes}
+ */
+export function fromLenientText(text) {
+  return text.replace(/(\p{Cs})|\P{Cs}{1,8192}/gu, (valid, invalid) =>
+    invalid ? String.fromCharCode(invalid.charCodeAt(0) - INVALID_BYTE_BASE) : fromText(valid));
 }
 
 /**
@@ -120,27 +130,19 @@ export function toHexPair(byte) {
 }
 
 /**
- * The text of a field for a key. `\xNN` is its only escape, so other backslashes stay as they are.
- * @param {Bytes} key
+ * Text with escapes, on one line.
+ * @param {Bytes} bytes
  */
-export function keyToField(key) {
-  return toLenientText(key).replace(ESCAPED_IN_KEY, escapeBytes);
+export function escapeLine(bytes) {
+  return toLenientText(bytes).replace(ESCAPED_IN_LINE, escapeCharacter);
 }
 
 /**
- * @param {string} text
- * @returns {Bytes}
+ * Text with escapes that keeps its line breaks and tabs.
+ * @param {Bytes} bytes
  */
-export function keyFromField(text) {
-  return fromText(text).replace(/\\x([\da-fA-F]{2})/g, (_, pair) => fromHexPair(pair));
-}
-
-/**
- * The text of a value for editing with escapes. It keeps line breaks and tabs.
- * @param {Bytes} value
- */
-export function escapeValue(value) {
-  return toLenientText(value).replace(ESCAPED_IN_VALUE, (it) => ESCAPES[it] ?? escapeBytes(it));
+export function escapeLines(bytes) {
+  return toLenientText(bytes).replace(ESCAPED_IN_LINES, escapeCharacter);
 }
 
 /**
@@ -148,8 +150,9 @@ export function escapeValue(value) {
  * @param {string} text
  * @returns {Bytes}
  */
-export function unescapeValue(text) {
-  return fromText(text).replace(/\\(?:x([\da-fA-F]{2})|([\\nrt]))?/g, (_, pair, letter) => {
+export function unescapeText(text) {
+  const bytes = fromLenientText(text);
+  return bytes.replace(/\\(?:x([\da-fA-F]{2})|([\\nrt]))?/g, (_, pair, letter) => {
     if (pair) return fromHexPair(pair);
     if (letter) return ESCAPED[letter];
     throw new InputError("Invalid escape. Write \\\\ for a backslash, or \\xNN for any byte.");
@@ -157,14 +160,12 @@ export function unescapeValue(text) {
 }
 
 /**
- * Returns `\xNN` for each byte of a character.
+ * Returns the short escape of a character, or else `\xNN` for each of its bytes.
  * @param {string} character From `toLenientText`.
  */
-export function escapeBytes(character) {
-  const bytes = /\p{Cs}/u.test(character)
-    ? String.fromCharCode(character.charCodeAt(0) - INVALID_BYTE_BASE)
-    : fromText(character);
-  return bytes.replace(/[^]/g, (byte) => `\\x${toHexPair(byte)}`);
+export function escapeCharacter(character) {
+  return ESCAPES[character] ??
+    fromLenientText(character).replace(/[^]/g, (byte) => `\\x${toHexPair(byte)}`);
 }
 
 /** @param {string} pair */

@@ -17,6 +17,7 @@ const STATES = {
   busy: ["warn", "Refreshing periodically",
     "These keys change too fast to list each change. The list resumes when they slow down."],
   polling: ["", "Refreshing periodically", "Single changes are listed only for a whole prefix."],
+  paused: ["warn", "List not updating", ""],
   reconnecting: ["warn", "Reconnecting", ""],
   leaderless: ["warn", "No leader", "The keys may be out of date, and cannot be changed for now."],
 };
@@ -25,6 +26,9 @@ export class RecentChanges {
   /** @type {(string | null)[]} The JSON of the changes that are not drawn yet. Null is a gap. */
   #pending = [];
   #isWaiting = false;
+  /** @type {import("./live.js").State | null} */
+  #state = null;
+  #isListCurrent = true;
   #rows = el("ol", { class: "changes" });
   #explanation = el("p", { class: "notice", hidden: true });
   badge = el("span", { class: "badge", role: "status", hidden: true });
@@ -36,7 +40,7 @@ export class RecentChanges {
 
   /** @param {boolean} hidden */
   reset(hidden) {
-    this.#pending = [];
+    [this.#pending, this.#state] = [[], null];
     this.#rows.replaceChildren();
     this.element.hidden = hidden;
     this.badge.hidden = this.#explanation.hidden = true;
@@ -44,7 +48,23 @@ export class RecentChanges {
 
   /** @param {import("./live.js").State} state */
   showState(state) {
-    const [style, label, explanation] = STATES[state];
+    this.#state = state;
+    this.#renderState();
+  }
+
+  /** @param {boolean} isCurrent Whether the list follows the changes that are reported. */
+  showListState(isCurrent) {
+    this.#isListCurrent = isCurrent;
+    this.#renderState();
+  }
+
+  #renderState() {
+    const state = this.#state;
+    if (state === null) return;
+    // An outage is the more useful thing to report, because it is the cause.
+    const isOutage = state === "reconnecting" || state === "leaderless";
+    const [style, label] = STATES[this.#isListCurrent || isOutage ? state : "paused"];
+    const [, , explanation] = STATES[state];
     setAttributes(this.badge, { class: `badge ${style}`, hidden: false });
     setText(this.badge, label);
     setAttributes(this.#explanation, { hidden: explanation === "" });

@@ -100,6 +100,8 @@ export class KeyDetail {
     // The user's own write has ended during this read, and may be newer. Another read follows.
     if (this.#entry !== previous) return;
     if (entry !== previous) this.#showEntry(entry);
+    // A key that is still missing may have been created and deleted since the previous read.
+    else if (entry === null) this.#history?.refresh();
     const edit = this.#editor?.edit;
     const isOutdated = edit?.state.phase === "applied" &&
       edit.state.written.entry?.modRevision !== entry?.modRevision;

@@ -11,8 +11,8 @@
 // and is safe to retry after an unknown outcome.
 
 import { ApiError } from "../api.js";
-import { InputError, keyFromField, keyToField } from "./bytes.js";
-import { decode, encode, switchEscapes } from "./encoding.js";
+import { InputError, fromLenientText } from "./bytes.js";
+import { decode, encodeKey, encodeValue, tryDecode } from "./encoding.js";
 import { parseTtl } from "./format.js";
 import { createKey, deleteKey, isOutcomeUnknown, readKey, updateKey } from "./store.js";
 
@@ -36,7 +36,7 @@ import { createKey, deleteKey, isOutcomeUnknown, readKey, updateKey } from "./st
  *   | {kind: "restore", key: Bytes, version: Entry}} Intent
  */
 
-/** @typedef {Encoded & {name: string, ttl: string}} Draft The contents of the form's fields. */
+/** @typedef {{name: Encoded, value: Encoded, ttl: string}} Draft The contents of the form. */
 
 /** @type {Set<Edit>} All edits that are not closed, oldest first. */
 export const edits = new Set();
@@ -61,15 +61,17 @@ export class Edit {
   constructor(intent, base) {
     this.intent = intent;
     this.base = base;
-    const name = intent.kind === "new" ? keyToField(intent.prefix) : "";
-    const value = intent.kind === "update" && base ? base.value : "";
+    const name = encodeKey(intent.kind === "new" ? intent.prefix : "", false);
+    const value = encodeValue(intent.kind === "update" && base ? base.value : "", false);
     /** @type {Draft} */
-    this.draft = this.#clean = { name, ttl: "", ...encode(value) };
+    this.draft = this.#clean = { name, value, ttl: "" };
     edits.add(this);
   }
 
+  /** A name with an invalid escape is taken literally here, but is never written. */
   get key() {
-    return this.intent.kind === "new" ? keyFromField(this.draft.name) : this.intent.key;
+    const { intent, draft: { name } } = this;
+    return intent.kind === "new" ? tryDecode(name) ?? fromLenientText(name.text) : intent.key;
   }
 
   /** Whether an earlier attempt may have written this key. A retry that fails does not undo it. */
@@ -118,7 +120,7 @@ export class Edit {
     this.#enter(this.state);
   }
 
-  /** @param {Pick<Draft, "name" | "ttl" | "text">} fields */
+  /** @param {Partial<Draft>} fields */
   type(fields) {
     const { key } = this;
     this.draft = { ...this.draft, ...fields };
@@ -126,10 +128,18 @@ export class Edit {
     this.#enter(this.key === key ? this.state : { phase: "open" });
   }
 
-  toggleEscapes() {
+  /**
+   * Changes the text of a field, and never the bytes that it stands for.
+   * @param {"name" | "value"} field
+   */
+  toggleEscapes(field) {
     try {
-      const { encoded, note } = switchEscapes(this.draft);
-      this.draft = { ...this.draft, ...encoded };
+      const [bytes, hasEscapes] = [decode(this.draft[field]), !this.draft[field].hasEscapes];
+      const encode = field === "name" ? encodeKey : encodeValue;
+      this.draft = { ...this.draft, [field]: encode(bytes, hasEscapes) };
+      const note = hasEscapes && bytes.includes("\\")
+        ? `Each backslash was doubled, so that the ${field} stays the same.`
+        : undefined;
       this.#enter(this.state.phase === "conflict" ? this.state : { phase: "open", note });
     } catch (error) {
       this.#fail(error);
@@ -157,7 +167,7 @@ export class Edit {
     const [{ intent, key }, sent] = [this, this.draft];
     this.#enter({ phase: "sending", triedToCancel: false });
     try {
-      const value = intent.kind === "restore" ? intent.version.value : decode(sent);
+      const value = intent.kind === "restore" ? intent.version.value : decode(sent.value);
       const written = await this.#write(value);
       if (written) {
         this.#succeed(written, sent);
@@ -175,8 +185,9 @@ export class Edit {
 
   /** @param {Bytes} value */
   #write(value) {
-    const { intent, base, key } = this;
-    if (!base) return createKey(key, value, parseTtl(this.draft.ttl));
+    const { intent, base, draft } = this;
+    const key = intent.kind === "new" ? decode(draft.name) : intent.key;
+    if (!base) return createKey(key, value, parseTtl(draft.ttl));
     return intent.kind === "delete" ? deleteKey(base) : updateKey(base, value);
   }
 
@@ -246,5 +257,6 @@ export function hasUnsavedWork() {
  * @param {Draft} b
  */
 function isSameDraft(a, b) {
-  return a.name === b.name && a.ttl === b.ttl && a.text === b.text && a.encoding === b.encoding;
+  return a.ttl === b.ttl && /** @type {const} */ (["name", "value"]).every((field) =>
+    a[field].text === b[field].text && a[field].hasEscapes === b[field].hasEscapes);
 }

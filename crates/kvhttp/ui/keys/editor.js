@@ -3,6 +3,7 @@
 
 import { el, setAttributes, setText } from "../dom.js";
 import { diffView } from "./diff.js";
+import { ESCAPES_HINT, ExactField, VERBATIM } from "./encoding.js";
 import { outcomeOf } from "./outcome.js";
 import { ValueView } from "./value.js";
 
@@ -16,17 +17,6 @@ import { ValueView } from "./value.js";
  * @property {() => string} render Returns the label of the submit button.
  * @property {() => void} [focus] Without it, the Cancel button gets the focus.
  */
-
-/** Keeps a browser from correcting keys and values, and from sending them to a spell checker. */
-export const VERBATIM = {
-  spellcheck: "false", autocapitalize: "none", autocomplete: "off", autocorrect: "off",
-};
-
-const HINTS = {
-  text: "",
-  crlf: "Line breaks are saved as CRLF, as in the original value.",
-  escaped: "Write \\xNN for any byte, \\r for a carriage return and \\\\ for a backslash.",
-};
 
 export class Editor {
   /** @type {State | string} The conflict or the text that `#outcome` shows. */
@@ -116,41 +106,75 @@ export class Editor {
  */
 function textFields(edit) {
   const isNew = edit.intent.kind === "new";
-  const oninput = () => edit.type({ name: name.value, ttl: ttl.value, text: text.value });
-  const name = el("input", { class: "mono", required: true, oninput, ...VERBATIM });
+  const name = bytesField(edit, "name", new ExactField("input", { class: "mono", required: true }));
+  const value = bytesField(edit, "value", new ExactField("textarea", { rows: 10 }));
+  const oninput = () => edit.type({ ttl: ttl.value });
   const ttl = el("input", { placeholder: "Optional, such as 30s or 1h", oninput, ...VERBATIM });
-  const text = el("textarea", { rows: 10, oninput, ...VERBATIM });
-  const escapes = el("input", { type: "checkbox", onchange: () => edit.toggleEscapes() });
   const hint = el("p", { class: "muted hint" });
   const ttlField = el("label", { class: "field" }, "TTL", ttl);
   return {
-    element: el("div", { class: "stack" },
-      isNew && el("label", { class: "field" }, "Key", name),
-      el("label", { class: "field" }, "Value", text),
-      el("label", { class: "row" }, escapes, "Use escapes, for binary data"),
-      hint,
-      ttlField),
+    element: el("div", { class: "stack" }, isNew && name.element, value.element, hint, ttlField),
     render() {
       const { draft, base, state } = edit;
+      name.render(state.phase === "sending" || base !== null);
+      value.render(false);
       // An assignment would move the caret, and end the browser's undo history.
-      if (name.value !== draft.name) name.value = draft.name;
       if (ttl.value !== draft.ttl) ttl.value = draft.ttl;
-      if (text.value !== draft.text) text.value = draft.text;
-      escapes.checked = draft.encoding === "escaped";
-      escapes.disabled = state.phase === "sending";
-      name.readOnly = state.phase === "sending" || base !== null;
       ttl.readOnly = state.phase === "sending";
       // Only a write that creates the key can set a TTL.
       ttlField.hidden = replacedBy(edit) !== null;
-      setText(hint, `${HINTS[draft.encoding]} ${ttlHint(edit)}`.trim());
+      setText(hint, ttlHint(edit));
       return base ? "Save" : "Create";
     },
     focus() {
-      const [field, caret] = isNew ? [name, name.value.length] : [text, 0];
+      const [field, caret] = isNew ? [name.input, name.input.value.length] : [value.input, 0];
       field.setSelectionRange(caret, caret);
       field.focus();
     },
   };
+}
+
+/**
+ * The field for the key or the value, with its switch for escapes and its hint.
+ * @param {Edit} edit
+ * @param {"name" | "value"} part
+ * @param {ExactField} field
+ */
+function bytesField(edit, part, field) {
+  const [label, switchLabel] = part === "name"
+    ? ["Key", "Write the key with escapes"]
+    : ["Value", "Use escapes, for binary data"];
+  field.oninput = () => edit.type({ [part]: { ...edit.draft[part], text: field.text } });
+  const escapes = el("input", { type: "checkbox", onchange: () => edit.toggleEscapes(part) });
+  const hint = el("p", { class: "muted hint" });
+  return {
+    input: field.element,
+    element: el("div", { class: "stack" },
+      el("label", { class: "field" }, label, field.element),
+      el("label", { class: "row" }, escapes, switchLabel),
+      hint),
+    /** @param {boolean} readOnly */
+    render(readOnly) {
+      const { text, hasEscapes } = edit.draft[part];
+      field.text = text;
+      field.element.readOnly = readOnly;
+      escapes.checked = hasEscapes;
+      escapes.disabled = readOnly || edit.state.phase === "sending";
+      setText(hint, hasEscapes ? ESCAPES_HINT : literalHint(field));
+    },
+  };
+}
+
+/**
+ * Describes what the field holds but does not show as it is.
+ * @param {ExactField} field
+ */
+function literalHint({ text, isMultiline, hasSymbols }) {
+  const endings = /(?<!\r)\n/.test(text) ? "both CRLF and LF" : "CRLF";
+  return [
+    isMultiline && text.includes("\r\n") && `The value has ${endings} line endings.`,
+    hasSymbols && "Symbols stand for control characters and invalid UTF-8. Escapes show the bytes.",
+  ].filter(Boolean).join(" ");
 }
 
 /**

@@ -50,6 +50,11 @@ export class KeyList {
     el("div", { class: "card-head" }, this.#crumbs),
     this.#problem, this.#note, this.#list, this.#status, this.#again, this.#pager);
 
+  /** @param {(isCurrent: boolean) => void} onState Gets whether `refresh` updates the rows. */
+  constructor(onState) {
+    this.onState = onState;
+  }
+
   /** The store's revision at the latest read. */
   get revision() {
     return this.#listing?.revision ?? 0;
@@ -95,6 +100,7 @@ export class KeyList {
     this.refresh = startRefreshing(read, (error) => {
       if (isSearching && error?.kind === "late") return;
       showReadError(this.#problem, error);
+      this.onState(error === null && !this.#isLargeSearch);
       // The rows of another prefix must not remain under the new breadcrumbs.
       if (error && (!hasRows || error.status === 403)) this.#render([], "");
     }, signal);

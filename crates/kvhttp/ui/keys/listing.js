@@ -36,7 +36,7 @@ export class Listing {
     this.access = access;
     this.signal = signal;
     this.scope = scopeOf(route);
-    this.showsGrants = route.search === "" && !access.canRead(this.scope);
+    this.showsGrants = showsGrants(route, access);
   }
 
   /**
@@ -86,6 +86,23 @@ export class Listing {
       }
     }
   }
+}
+
+/**
+ * The ranges whose changes can change the rows of a route.
+ * @param {Route} route
+ * @param {Access} access
+ */
+export function listedRanges(route, access) {
+  return showsGrants(route, access) ? [] : access.readablePartsOf(scopeOf(route));
+}
+
+/**
+ * @param {Route} route
+ * @param {Access} access
+ */
+function showsGrants(route, access) {
+  return route.search === "" && !access.canRead(scopeOf(route));
 }
 
 /**

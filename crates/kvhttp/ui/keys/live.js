@@ -4,6 +4,10 @@
 
 import { ApiError, sleep, streamEvents } from "../api.js";
 import { createPace, POLL_MS } from "../pace.js";
+import { covers, keyRange, prefixRange } from "./access.js";
+import { percentEncode } from "./bytes.js";
+
+/** @import { Access, Range } from "./access.js" */
 
 /** The sustained rates that a watch may have, and the bursts that it may add to them. */
 const EVENTS_PER_SECOND_MAX = 20;
@@ -31,6 +35,24 @@ const PROBATION_MS = 1000;
  * @property {() => void} onDenied The user's permissions have changed.
  * @property {(state: State) => void} onState
  */
+
+/**
+ * The query of a watch that reports every change to `ranges`, or null if the user may open none.
+ * A view has only one stream, and a watch selects one key or one prefix.
+ * @param {Range[]} ranges
+ * @param {import("./bytes.js").Bytes} prefix The prefix to watch if several are possible.
+ * @param {Access} access
+ */
+export function watchQuery(ranges, prefix, access) {
+  const candidates = [
+    { kind: "prefix", range: prefixRange(prefix) },
+    ...ranges.map(({ start }) => ({ kind: "key", range: keyRange(start) })),
+    ...ranges.map(({ start }) => ({ kind: "prefix", range: prefixRange(start) })),
+  ];
+  const watch = candidates.find(({ range }) =>
+    ranges.every((it) => covers([range], it)) && access.canRead(range));
+  return watch ? `${watch.kind}=${percentEncode(watch.range.start)}` : null;
+}
 
 export class ChangeFeed {
   /** @type {string | null} The event ID from which the watch resumes. */

@@ -1,7 +1,8 @@
 // Puts the state of an edit into words, for its form and for the list of pending edits.
 
 import { ApiError } from "../api.js";
-import { cut, keyToField } from "./bytes.js";
+import { cut, toLenientText } from "./bytes.js";
+import { withSymbols } from "./encoding.js";
 import { isOutcomeUnknown } from "./store.js";
 
 /** @import { Bytes } from "./bytes.js" */
@@ -38,7 +39,7 @@ export function outcomeOf(edit) {
 /** @param {Bytes} key */
 function quoted(key) {
   const shown = cut(key, NAME_BYTES_MAX);
-  return `“${keyToField(shown)}${shown === key ? "" : "…"}”`;
+  return `“${withSymbols(toLenientText(shown))}${shown === key ? "" : "…"}”`;
 }
 
 /**

@@ -2,7 +2,7 @@
 // become marks, whose style tells them apart from the same letters in the text.
 
 import { el } from "../dom.js";
-import { CONTROLS, cut, escapeBytes, toLenientText } from "./bytes.js";
+import { CONTROLS, cut, escapeCharacter, toLenientText } from "./bytes.js";
 
 /** @import { Bytes } from "./bytes.js" */
 
@@ -11,9 +11,6 @@ const PREVIEW_BYTES_MAX = 240;
 
 const MARKED_IN_LINE = new RegExp(`(${CONTROLS}+)`, "u");
 const MARKED_IN_BLOCK = new RegExp(`((?:(?!\\r?\\n|\\t)${CONTROLS})+)`, "u");
-
-/** @type {Record<string, string>} */
-const LABELS = { "\n": "\\n", "\r": "\\r", "\t": "\\t" };
 
 /** Characters that are invisible or look like a space, and spaces at either end. */
 const EASILY_MISSED = /^ | $|(?! )[\p{Z}\p{Default_Ignorable_Code_Point}\u2800]/u;
@@ -63,7 +60,7 @@ export function exactSpelling(key) {
   if (key.length > NAME_BYTES_MAX) return null;
   const text = toLenientText(key);
   if (!EASILY_MISSED.test(text) && text === text.normalize()) return null;
-  return text.replace(/^ | $|[^ -~]|\\(?=x)/gu, escapeBytes);
+  return text.replace(/^ | $|[^ -~]|\\/gu, escapeCharacter);
 }
 
 /**
@@ -90,8 +87,6 @@ function marked(text, pattern) {
 
 /** @param {string} character */
 function label(character) {
-  if (character < "\x80" || /\p{Cs}/u.test(character)) {
-    return LABELS[character] ?? escapeBytes(character);
-  }
+  if (character < "\x80" || /\p{Cs}/u.test(character)) return escapeCharacter(character);
   return `<U+${character.charCodeAt(0).toString(16).toUpperCase().padStart(4, "0")}>`;
 }

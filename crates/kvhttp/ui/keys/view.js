@@ -1,17 +1,17 @@
 // The Keys view. It follows the URL's hash, and connects the list, the selected key and the watch.
 // Each of the three is restarted only when its own part of the location changes.
 
-import { apiEvents } from "../api.js";
+import { apiEvents, sleep } from "../api.js";
 import { el, icon, setAttributes } from "../dom.js";
 import { knownUser, readUser } from "../user.js";
-import { Access, keyRange, prefixRange } from "./access.js";
-import { keyFromField, keyToField, percentEncode } from "./bytes.js";
+import { Access, keyRange } from "./access.js";
 import { RecentChanges } from "./changes.js";
 import { KeyDetail, newKeyPanel } from "./detail.js";
 import { editEvents, editOfNewKey } from "./edit.js";
-import { VERBATIM } from "./editor.js";
+import { ESCAPES_HINT, ExactField, encodeKey, tryDecode } from "./encoding.js";
 import { KeyList } from "./list.js";
-import { ChangeFeed } from "./live.js";
+import { listedRanges } from "./listing.js";
+import { ChangeFeed, watchQuery } from "./live.js";
 import { showReadError, startRefreshing } from "./refresh.js";
 import { currentRoute, href, keyHref, scopeOf } from "./route.js";
 
@@ -19,6 +19,9 @@ import { currentRoute, href, keyHref, scopeOf } from "./route.js";
 
 /** The list follows the fields after this pause in typing. */
 const TYPING_PAUSE_MS = 200;
+
+/** No watch reports a new permission, or the loss of one for other keys than its own. */
+const PERMISSIONS_POLL_MS = 2000;
 
 /**
  * @param {HTMLElement} root
@@ -43,26 +46,40 @@ export function mount(root, signal) {
   // An unsaved edit must be reachable also while the server cannot report the permissions.
   const user = knownUser();
   if (user) show(user);
+  void pollPermissions(refresh, signal);
+}
+
+/**
+ * @param {() => void} refresh
+ * @param {AbortSignal} signal
+ */
+async function pollPermissions(refresh, signal) {
+  while (!signal.aborted) {
+    await sleep(PERMISSIONS_POLL_MS, signal);
+    if (knownUser()?.root === false) refresh();
+  }
 }
 
 class KeysView {
-  #list = new KeyList();
+  #list = new KeyList((isCurrent) => this.#changes.showListState(isCurrent));
   #changes = new RecentChanges();
   /** @type {import("./detail.js").Panel | null} */
   #panel = null;
   #panelSlot = el("div", { class: "panel" });
-  #prefix = el("input", { type: "search", class: "mono", "aria-keyshortcuts": "/", ...VERBATIM });
-  #search = el("input", {
-    type: "search", class: "mono", placeholder: "Part of a name", ...VERBATIM,
+  #prefix = new ExactField("input", { type: "search", class: "mono", "aria-keyshortcuts": "/" });
+  #search = new ExactField("input", {
+    type: "search", class: "mono", placeholder: "Part of a name",
   });
+  #escapes = el("input", { type: "checkbox", onchange: () => this.#toggleEscapes() });
   #typingTimer = 0;
   #newKey = el("button", { class: "primary", onclick: openNewKey },
     icon("M8 3v10M3 8h10"), "New key");
   element = el("div", { class: "keys" },
     el("div", { class: "keys-bar" },
       el("h1", {}, "Keys"), this.#changes.badge,
-      el("label", {}, el("span", { class: "muted" }, "Prefix"), this.#prefix),
-      el("label", {}, el("span", { class: "muted" }, "Search"), this.#search),
+      el("label", {}, el("span", { class: "muted" }, "Prefix"), this.#prefix.element),
+      el("label", {}, el("span", { class: "muted" }, "Search"), this.#search.element),
+      el("label", { class: "muted escapes", title: ESCAPES_HINT }, this.#escapes, "Escapes"),
       this.#newKey),
     this.#list.element,
     el("div", { class: "keys-side stack" }, this.#panelSlot, this.#changes.element));
@@ -85,10 +102,10 @@ class KeysView {
     addEventListener("keydown", (event) => this.#onKeyDown(event), { signal });
     editEvents.addEventListener("response", () => this.#refresh(), { signal });
     for (const field of [this.#prefix, this.#search]) {
-      field.addEventListener("input", () => {
+      field.oninput = () => {
         clearTimeout(this.#typingTimer);
         this.#typingTimer = setTimeout(() => this.#applyFields(), TYPING_PAUSE_MS);
-      });
+      };
     }
     this.#navigate(false);
   }
@@ -97,8 +114,8 @@ class KeysView {
   #navigate(movesFocus) {
     if (this.signal.aborted || !location.hash.startsWith("#/keys")) return;
     const [route, { access, parts }] = [currentRoute(), this];
-    showInField(this.#prefix, route.prefix);
-    showInField(this.#search, route.search);
+    this.#showInField(this.#prefix, route.prefix);
+    this.#showInField(this.#search, route.search);
     const canCreate = access.canEditPartOf(scopeOf(route));
     const isNew = route.action === "new" && (canCreate || Boolean(editOfNewKey(route.prefix)));
     setAttributes(this.#newKey, { hidden: !canCreate });
@@ -120,16 +137,9 @@ class KeysView {
   /** @param {Route} route */
   #watch(route) {
     const { access } = this;
-    const isListed = access.canRead(scopeOf(route));
     const isKeyShown = route.key !== "" && access.canRead(keyRange(route.key));
-    let query = null;
-    if (access.canRead(prefixRange(route.prefix))) {
-      const coversKey = !isKeyShown || route.key.startsWith(route.prefix);
-      if (coversKey) query = `prefix=${percentEncode(route.prefix)}`;
-    } else if (isKeyShown && !isListed) {
-      query = `key=${percentEncode(route.key)}`;
-    }
-    const isIdle = !isListed && !isKeyShown;
+    const shown = [...listedRanges(route, access), ...(isKeyShown ? [keyRange(route.key)] : [])];
+    const [isIdle, query] = [shown.length === 0, watchQuery(shown, route.prefix, access)];
     this.parts.watch.restartFor(`${isIdle} ${query}`, (signal) => {
       this.#changes.reset(isIdle);
       if (isIdle) return;
@@ -149,10 +159,38 @@ class KeysView {
     this.#panel?.refresh();
   }
 
+  /**
+   * Leaves the user's own spelling of the same bytes alone.
+   * @param {ExactField} field
+   * @param {import("./bytes.js").Bytes} bytes
+   */
+  #showInField(field, bytes) {
+    const hasEscapes = this.#escapes.checked;
+    if (tryDecode({ text: field.text, hasEscapes }) !== bytes) {
+      field.text = encodeKey(bytes, hasEscapes).text;
+    }
+    field.element.setCustomValidity("");
+  }
+
+  /** As in the editor, this changes the text, and never the bytes that it stands for. */
+  #toggleEscapes() {
+    const hasEscapes = this.#escapes.checked;
+    for (const field of [this.#prefix, this.#search]) {
+      const bytes = tryDecode({ text: field.text, hasEscapes: !hasEscapes });
+      if (bytes !== null) field.text = encodeKey(bytes, hasEscapes).text;
+    }
+    this.#applyFields();
+  }
+
   #applyFields() {
     clearTimeout(this.#typingTimer);
     if (this.signal.aborted) return;
-    const [prefix, search] = [this.#prefix, this.#search].map((it) => keyFromField(it.value));
+    const [prefix, search] = [this.#prefix, this.#search].map(({ text, element }) => {
+      const bytes = tryDecode({ text, hasEscapes: this.#escapes.checked });
+      element.setCustomValidity(bytes === null ? `Invalid escape. ${ESCAPES_HINT}` : "");
+      return bytes;
+    });
+    if (prefix === null || search === null) return;
     const route = currentRoute();
     if (prefix === route.prefix && search === route.search) return;
     const bounds = prefix === route.prefix ? { from: route.from, to: route.to } : {};
@@ -166,28 +204,20 @@ class KeysView {
     const { key, target } = event;
     if (event.ctrlKey || event.metaKey || event.altKey || event.isComposing) return;
     if (!(target instanceof Element) || this.element.offsetParent === null) return;
-    const isField = target === this.#prefix || target === this.#search;
+    const isField = target === this.#prefix.element || target === this.#search.element;
     if (isField && key === "Enter") {
       this.#applyFields();
+      if (target instanceof HTMLInputElement) target.reportValidity();
     } else if (isField && key === "ArrowDown") {
       event.preventDefault();
       this.#list.focus();
     } else if (key === "/" && !target.matches("input, textarea, select")) {
       event.preventDefault();
-      this.#prefix.focus();
+      this.#prefix.element.focus();
     } else if (key === "Escape" && this.#panelSlot.contains(target)) {
       location.hash = keyHref("");
     }
   }
-}
-
-/**
- * Leaves the user's own spelling of the same bytes alone.
- * @param {HTMLInputElement} field
- * @param {import("./bytes.js").Bytes} bytes
- */
-function showInField(field, bytes) {
-  if (keyFromField(field.value) !== bytes) field.value = keyToField(bytes);
 }
 
 function openNewKey() {
