@@ -55,8 +55,9 @@ Azure needs AZURE_STORAGE_CONNECTION_STRING, or AZURE_STORAGE_ACCOUNT with one o
     and optionally with AZURE_AUTHORITY_HOST
   --instance-role, optionally with AZURE_CLIENT_ID and IDENTITY_ENDPOINT
 
-AZURE_STORAGE_ENDPOINT sets Azure's endpoint. All services follow ALL_PROXY, HTTPS_PROXY,
-HTTP_PROXY, NO_PROXY, SSL_CERT_FILE and SSL_CERT_DIR.
+AZURE_STORAGE_ENDPOINT sets Azure's endpoint. All services follow SSL_CERT_FILE and SSL_CERT_DIR.
+A request uses HTTPS_PROXY or HTTP_PROXY according to its scheme, or else ALL_PROXY, unless NO_PROXY
+lists its host.
 
 Guide: kvctl help backup"
 )]

@@ -5,20 +5,27 @@ use std::net::IpAddr;
 use hyper::Uri;
 use hyper_util::client::proxy::matcher::{Intercept, Matcher};
 
-use super::{first_variable, variable};
+use super::variable;
 use crate::settings::SettingsError;
 
-const VARIABLES: [&str; 6] =
-    ["ALL_PROXY", "all_proxy", "HTTPS_PROXY", "https_proxy", "HTTP_PROXY", "http_proxy"];
+/// The variables for each scheme, in the order of their precedence.
+const HTTP_VARIABLES: [&str; 4] = ["HTTP_PROXY", "http_proxy", "ALL_PROXY", "all_proxy"];
+const HTTPS_VARIABLES: [&str; 4] = ["HTTPS_PROXY", "https_proxy", "ALL_PROXY", "all_proxy"];
 
-#[derive(Default)]
 pub(super) struct Proxy {
-    /// Empty if there is no proxy.
-    url: String,
+    /// The proxy for `http://` URLs.
+    http: Option<Setting>,
+    /// The proxy for `https://` URLs.
+    https: Option<Setting>,
     /// The entries of `NO_PROXY`.
     exceptions: Vec<String>,
     /// The URL of the object store.
     endpoint: Uri,
+}
+
+struct Setting {
+    variable: &'static str,
+    url: String,
 }
 
 /// The host of a URL, without the brackets of an IPv6 address.
@@ -36,42 +43,45 @@ pub(super) fn is_same_server(one: &Uri, other: &Uri) -> bool {
 
 impl Proxy {
     pub(super) fn from_environment(endpoint: &Uri) -> Result<Proxy, SettingsError> {
-        let Some((name, url)) = VARIABLES.iter().find_map(|name| Some((name, variable(name)?)))
-        else {
-            return Ok(Proxy::default());
-        };
-        let exceptions = first_variable(&["NO_PROXY", "no_proxy"]).unwrap_or_default();
-        // The message omits the URL, which may contain a password.
-        Proxy::new(&url, &exceptions, endpoint).ok_or_else(|| {
-            SettingsError::new(format!("{name} is not the URL of a proxy"))
-                .hint("write it like http://proxy.example.com:3128 or socks5h://localhost:1080")
-        })
+        Proxy::new(variable, endpoint)
     }
 
-    /// Fails if the URL is invalid, and the endpoint needs it.
-    fn new(url: &str, exceptions: &str, endpoint: &Uri) -> Option<Proxy> {
+    /// Fails if the endpoint needs a proxy whose URL is invalid.
+    fn new(read: impl Fn(&str) -> Option<String>, endpoint: &Uri) -> Result<Proxy, SettingsError> {
+        let [http, https] = [HTTP_VARIABLES, HTTPS_VARIABLES].map(|names| {
+            let (variable, url) = names.into_iter().find_map(|name| Some((name, read(name)?)))?;
+            Some(Setting { variable, url: url.replacen("socks://", "socks5h://", 1) })
+        });
+        let exceptions = read("NO_PROXY").or_else(|| read("no_proxy")).unwrap_or_default();
         let exceptions = exceptions.split([',', ' ']).filter(|it| !it.is_empty());
-        let proxy = Proxy {
-            url: url.replacen("socks://", "socks5h://", 1),
-            exceptions: exceptions.map(str::to_ascii_lowercase).collect(),
-            endpoint: endpoint.clone(),
+        let exceptions = exceptions.map(str::to_ascii_lowercase).collect();
+        let proxy = Proxy { http, https, exceptions, endpoint: endpoint.clone() };
+        match proxy.setting_for(endpoint).filter(|_| proxy.select(endpoint).is_none()) {
+            None => Ok(proxy),
+            // The message omits the URL, which may contain a password.
+            Some(Setting { variable, .. }) => Err(SettingsError::new(format!(
+                "{variable} is not the URL of a proxy"
+            ))
+            .hint("write it like http://proxy.example.com:3128 or socks5h://localhost:1080")),
+        }
+    }
+
+    fn setting_for(&self, uri: &Uri) -> Option<&Setting> {
+        let setting = match uri.scheme_str() {
+            Some("https") => self.https.as_ref(),
+            // A proxy would see the token for a metadata service, and reach that of its own machine.
+            _ => self.http.as_ref().filter(|_| is_same_server(uri, &self.endpoint)),
         };
-        (proxy.is_exception(endpoint) || proxy.select(endpoint).is_some()).then_some(proxy)
+        setting.filter(|_| !self.is_exception(uri))
     }
 
     pub(super) fn select(&self, uri: &Uri) -> Option<Intercept> {
-        // A proxy would see the token for a metadata service, and reach that of its own machine.
-        let is_metadata_service =
-            uri.scheme_str() == Some("http") && !is_same_server(uri, &self.endpoint);
-        if self.url.is_empty() || is_metadata_service || self.is_exception(uri) {
-            return None;
-        }
-        Matcher::builder().all(&self.url).build_lossy().intercept(uri)
+        Matcher::builder().all(&self.setting_for(uri)?.url).build_lossy().intercept(uri)
     }
 
     /// The URL of the proxy with its login, if a request needs it.
     pub(super) fn url_for(&self, uri: &Uri) -> Option<String> {
-        self.select(uri).map(|_| self.url.clone())
+        self.setting_for(uri).map(|setting| setting.url.clone())
     }
 
     /// Whether `NO_PROXY` lists the host.
@@ -102,11 +112,32 @@ mod tests {
         format!("http://{host}").parse().unwrap()
     }
 
+    fn with(variables: &[(&str, &str)], endpoint: &Uri) -> Option<Proxy> {
+        let read = |name: &str| Some(variables.iter().find(|it| it.0 == name)?.1.to_owned());
+        Proxy::new(read, endpoint).ok()
+    }
+
+    fn for_all(proxy: &str, exceptions: &str, endpoint: &Uri) -> Option<Proxy> {
+        with(&[("ALL_PROXY", proxy), ("NO_PROXY", exceptions)], endpoint)
+    }
+
+    #[test]
+    fn the_scheme_selects_the_variable() {
+        let selected = |variables: &[(&str, &str)]| {
+            [url("store"), Uri::from_static("https://store")]
+                .map(|uri| with(variables, &uri).unwrap().url_for(&uri).unwrap_or_default())
+        };
+        assert_eq!(selected(&[("HTTPS_PROXY", "s")]), ["", "s"]);
+        assert_eq!(selected(&[("http_proxy", "p")]), ["p", ""]);
+        assert_eq!(selected(&[("HTTPS_PROXY", "s"), ("HTTP_PROXY", "p")]), ["p", "s"]);
+        assert_eq!(selected(&[("ALL_PROXY", "a"), ("https_proxy", "s")]), ["a", "s"]);
+    }
+
     #[test]
     fn no_proxy_has_domains_networks_ports_and_wildcards() {
         let exceptions = "a.test, .b.test,*.c.test,10.0.0.0/8,fd01::/16,D.test:9000,[::1]:80,192.*";
         let is_direct = |host| {
-            let proxy = Proxy::new("socks://proxy", exceptions, &url(host)).unwrap();
+            let proxy = for_all("socks://proxy", exceptions, &url(host)).unwrap();
             proxy.select(&url(host)).is_none()
         };
         for host in ["a.test", "x.a.test", "x.b.test", "x.c.test:1", "10.2.3.4:9000", "[fd01::7]"] {
@@ -122,7 +153,7 @@ mod tests {
 
     #[test]
     fn credentials_pass_a_proxy_only_with_tls() {
-        let proxy = Proxy::new("proxy:3128", "", &url("store")).unwrap();
+        let proxy = for_all("proxy:3128", "", &url("store")).unwrap();
         assert!(proxy.select(&url("agent")).is_none());
         assert!(proxy.select(&Uri::from_static("https://tokens")).is_some());
     }
@@ -130,8 +161,8 @@ mod tests {
     #[test]
     fn an_invalid_proxy_is_refused_if_it_is_needed() {
         for invalid in ["ftp://proxy", "http://", "http://a b"] {
-            assert!(Proxy::new(invalid, "", &url("store")).is_none(), "{invalid}");
-            assert!(Proxy::new(invalid, "store", &url("store")).is_some(), "{invalid}");
+            assert!(for_all(invalid, "", &url("store")).is_none(), "{invalid}");
+            assert!(for_all(invalid, "store", &url("store")).is_some(), "{invalid}");
         }
     }
 }
