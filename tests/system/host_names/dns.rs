@@ -43,8 +43,17 @@ pub(super) fn the_resolver_finds_what_go_finds() {
     let ignorant = NameServer::start(AT_ONCE, |_| Response::NoSuchName);
     let failing = NameServer::start(AT_ONCE, |_| Response::Failure);
     let silent = NameServer::start(AT_ONCE, |_| Response::Silence);
+    let referring = NameServer::start(AT_ONCE, |_| Response::Referral);
+    let (down, truncating) =
+        (NameServer::down(), NameServer::start(AT_ONCE, |_| Response::Truncated));
+    let _tcp = truncating.serve_tcp(zone);
     let long = String::from_iter((0..6).map(|it| format!("{}{it}.test ", "x".repeat(50))));
-    let cases: [(&str, &[&NameServer], &str); 11] = [
+    let cases: [(&str, &[&NameServer], &str); 15] = [
+        // The command would time out if a closed port took as long as silence.
+        ("etcd_1", &[&down, &good], "search a b c cluster.local\noptions timeout:30"),
+        ("etcd_1", &[&referring, &good], "search cluster.local"),
+        ("etcd_1", &[&truncating], "search cluster.local"),
+        ("etcd_1", &[&truncating], "search cluster.local\noptions use-vc"),
         ("etcd-0.etcd.ns.svc", &[&good], "search cluster.local\noptions ndots:2"),
         ("etcd_1", &[&slow, &ignorant], "search cluster.local"),
         ("etcd_1", &[&good], "search failing empty cluster.local"),

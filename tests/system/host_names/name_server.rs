@@ -1,11 +1,12 @@
 //! A name server on a loopback address of its own. Port 53 needs root.
 
+use std::io::{Read, Write};
 use std::net::{Ipv4Addr, UdpSocket};
 use std::sync::Arc;
 use std::thread;
 use std::time::Duration;
 
-use verify::cluster::free_addresses;
+use verify::cluster::{Listener, free_addresses};
 
 const A: u8 = 1;
 const SRV: u8 = 33;
@@ -17,6 +18,10 @@ pub(super) enum Response {
     Service(&'static str, u16),
     NoSuchName,
     Failure,
+    /// An empty response of a server that is not authoritative, and does not recurse.
+    Referral,
+    /// An empty response with the flag that tells the client to use TCP.
+    Truncated,
     Silence,
 }
 
@@ -27,6 +32,26 @@ pub(super) struct NameServer {
 }
 
 impl NameServer {
+    /// An address whose port is closed.
+    pub(super) fn down() -> NameServer {
+        NameServer { ip: *free_addresses(1)[0].ip(), _running: Arc::new(()) }
+    }
+
+    /// Also serves TCP, with other responses.
+    pub(super) fn serve_tcp(
+        &self,
+        respond: impl Fn(&str) -> Response + Send + Sync + 'static,
+    ) -> Listener {
+        Listener::serve((self.ip, 53), move |mut stream| {
+            let mut request = [0; 514];
+            let _ = stream.read(&mut request);
+            let response = encode(&request[2..], &respond).unwrap();
+            let _ =
+                stream.write_all(&[&(response.len() as u16).to_be_bytes()[..], &response].concat());
+        })
+        .unwrap()
+    }
+
     /// Each response is sent after `delay`.
     pub(super) fn start(
         delay: Duration,
@@ -60,7 +85,13 @@ fn encode(request: &[u8], respond: impl Fn(&str) -> Response) -> Option<Vec<u8>>
         at = end;
     }
     let kind = request[at + 2];
-    let (code, records) = match respond(&labels.join(".")) {
+    let response = respond(&labels.join("."));
+    let flags = match response {
+        Response::Referral => [0x81, 0],
+        Response::Truncated => [0x87, 0x80],
+        _ => [0x85, 0x80],
+    };
+    let (code, records) = match response {
         Response::Addresses(all) if kind == A => {
             (0, Vec::from_iter(all.iter().map(|ip| ip.octets().to_vec())))
         }
@@ -69,12 +100,15 @@ fn encode(request: &[u8], respond: impl Fn(&str) -> Response) -> Option<Vec<u8>>
             let host = Vec::from_iter(host.split('.').chain([""]).flat_map(label));
             (0, vec![[&[0; 4][..], &port.to_be_bytes(), &host].concat()])
         }
-        Response::Addresses(_) | Response::Service(..) => (0, Vec::new()),
+        Response::Addresses(_)
+        | Response::Service(..)
+        | Response::Referral
+        | Response::Truncated => (0, Vec::new()),
         Response::Failure => (2, Vec::new()),
         Response::NoSuchName => (3, Vec::new()),
         Response::Silence => return None,
     };
-    let header = [0x85, 0x80 | code, 0, 1, 0, records.len() as u8, 0, 0, 0, 0];
+    let header = [flags[0], flags[1] | code, 0, 1, 0, records.len() as u8, 0, 0, 0, 0];
     let mut response = [&request[..2], &header, &request[12..at + 5]].concat();
     for data in records {
         response.extend([0xc0, 12, 0, kind, 0, 1, 0, 0, 0, 5, 0, data.len() as u8]);
