@@ -65,9 +65,7 @@ impl Profile {
         let verifier = trust.map(|trust| -> Arc<dyn ClientCertVerifier> {
             Arc::new(RestrictedVerifier { chains: trust.clients, allowed, revoked_serials })
         });
-        let mut provider = restricted_provider(protocol);
-        provider.kx_groups.push(&X25519MlKem768);
-        let mut config = ServerConfig::builder_with_provider(provider.into())
+        let mut config = ServerConfig::builder_with_provider(restricted_provider(protocol).into())
             .with_protocol_versions(&versions(protocol))
             .map_err(|error| file_error(&paths.identity.cert, error))?
             .with_client_cert_verifier(
@@ -140,6 +138,7 @@ fn restricted_provider(protocol: &TlsProtocol) -> CryptoProvider {
             || listed.is_empty()
             || listed.iter().any(|name| suite.suite().as_str() == Some(name))
     });
+    provider.kx_groups.insert(0, &X25519MlKem768);
     provider
 }
 

@@ -5,7 +5,7 @@
 //! | `state.rs`, `port.rs` | what a server holds for TLS, and its kinds of addresses |
 //! | `paths.rs` | which files of `[tls]` apply to each kind of connection |
 //! | `credentials.rs` | what rustls needs for each kind of connection |
-//! | `key_exchange.rs` | the post-quantum key exchange of the listeners |
+//! | `key_exchange.rs` | the post-quantum key exchange |
 //! | `self_signed.rs` | the certificate of `mode = "auto"` |
 //! | `allowed_names.rs` | whether a certificate has one of the allowed names |
 //! | `peer_names.rs` | whether a certificate names a server |

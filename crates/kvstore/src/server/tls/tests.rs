@@ -430,3 +430,16 @@ async fn files_that_would_lock_clients_out_are_postponed_or_reported() {
     let outcome = server.tls.reload(false).await.unwrap();
     assert!(matches!(&outcome, Outcome::Failed(it) if it.contains("not valid before 3000")));
 }
+
+#[tokio::test]
+async fn peers_use_the_post_quantum_key_exchange() {
+    let server = server_of(&Authority::new("ours"));
+    let config = Arc::clone(&server.tls.credentials().dialer.as_ref().unwrap().config);
+    let (dialed, accepted) = sockets().await;
+    let (stream, _) = tokio::join!(
+        TlsConnector::from(config).connect(server_name("127.0.0.1:1").unwrap(), dialed),
+        server.tls.accept(&accepted, Port::Native, accepted.peer_addr().unwrap()),
+    );
+    let group = stream.unwrap().get_ref().1.negotiated_key_exchange_group().unwrap();
+    assert_eq!(group.name(), rustls::NamedGroup::X25519MLKEM768);
+}
