@@ -62,6 +62,7 @@ pub(crate) async fn serve(
         let route = route.ok_or_else(|| unknown(routes, head.uri.path()))?;
         let Headers { metadata, token, certificate, is_gzip } = headers(&head, &route.counts)?;
         if isolation::applies(&worker.handle, metadata)
+            && route.is_retried()
             && token.is_some_and(|it| worker.handle.is_external_jwt(Credentials::token_of(it)))
         {
             Box::pin(isolation::refuse(worker, WhenIsolated::RefuseLogin, metadata, None)).await?;

@@ -14,7 +14,7 @@ fn a_server_announces_its_address_and_is_unavailable_until_the_cluster_exists() 
     assert_eq!(event["url"], format!("http://{}", gateway.address));
 
     let version: Value = serde_json::from_str(&gateway.get("/version").1).unwrap();
-    assert_eq!(version["etcdserver"], "3.7.4");
+    assert_eq!(version["etcdserver"], "3.7.5");
     let (status, health) = gateway.get("/health");
     assert!(status == 503 && health.contains("RAFT NO LEADER"), "{status} {health}");
     let (status, error) = gateway.post("/v3/cluster/member/list", &json!({}));

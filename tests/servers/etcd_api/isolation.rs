@@ -1,18 +1,19 @@
 //! A member that is cut off from its peers sends the Go client to the other members.
 
 use std::future::poll_fn;
+use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use h2::client::{ResponseFuture, SendRequest};
 use h2::{Reason, RecvStream, SendStream};
 use http::HeaderMap;
 use serde_json::json;
-use tokio::time::timeout;
-use verify::cluster::{Cluster, Settings};
+use tokio::time::{sleep, timeout};
+use verify::cluster::{Cluster, Settings, eventually};
 use verify::http::http2::{self, frame};
 
 use super::grpc::connect;
-use crate::http_cluster::{Gateway, LIMIT, PROGRAM, base64};
+use crate::http_cluster::{Gateway, LIMIT, PROGRAM, base64, configured};
 
 const KEY_A: &[u8] = b"\x0a\x01a";
 const SERIALIZABLE_A: &[u8] = b"\x0a\x01a\x38\x01";
@@ -222,5 +223,80 @@ async fn an_election_refuses_no_call() {
         assert_eq!(client.status("KV/Range", GO, KEY_A).await, OK);
         assert_eq!(client.status("KV/Put", GO, KEY_A).await, OK);
         assert!(watch.next().await.is_some());
+    }
+}
+
+#[tokio::test]
+async fn a_call_that_the_go_client_does_not_retry_waits_for_the_partition_to_end() {
+    let cluster = cluster();
+    let id = cluster.follower();
+    let mut client = Client::of(&cluster, &id).await;
+    cluster.cut_off(&[&id]);
+    client.await_health(NOT_SERVING).await;
+    assert_eq!(client.status("KV/RangeStream", GO, SERIALIZABLE_A).await, OK);
+    cluster.kvctl(&["set", "a", "new", "--timeout", "60s"]).expect_code(0);
+    let mut list = client.start("KV/RangeStream", GO, KEY_A).await;
+    assert_eq!(client.status("KV/Range", GO, KEY_A).await, REFUSED);
+    cluster.cut_off(&[]);
+    assert!(list.next().await.unwrap().windows(3).any(|it| it == b"new"));
+}
+
+#[tokio::test]
+async fn only_the_retries_of_one_call_end_with_no_leader() {
+    let cluster = cluster();
+    let id = cluster.follower();
+    let mut client = Client::of(&cluster, &id).await;
+    cluster.cut_off(&[&id]);
+    client.await_health(NOT_SERVING).await;
+    let with_timeout = [GO_WITH_LEADER, &[("grpc-timeout", "60S")]].concat();
+    for _ in 0..50 {
+        assert_eq!(client.status("KV/Put", &with_timeout, KEY_A).await, REFUSED);
+    }
+    let retries = async {
+        while client.status("KV/Put", GO_WITH_LEADER, KEY_A).await != NO_LEADER {
+            sleep(Duration::from_millis(25)).await;
+        }
+    };
+    timeout(LIMIT, retries).await.unwrap();
+}
+
+#[test]
+fn a_silent_peer_is_not_active() {
+    let cluster = cluster();
+    let silent = cluster.follower();
+    let wait_for_active = |count| {
+        for server in cluster.servers().iter().filter(|server| server.id() != silent) {
+            eventually("the number of active peers", LIMIT, || {
+                let (_, metrics) = Gateway::of(server).get("/metrics");
+                let series =
+                    metrics.lines().filter(|it| it.starts_with("etcd_network_active_peers"));
+                (series.filter(|it| it.ends_with(" 1")).count() == count).then_some(())
+            });
+        }
+    };
+    wait_for_active(2);
+    cluster.server(&silent).pause();
+    wait_for_active(1);
+    cluster.server(&silent).resume();
+    wait_for_active(2);
+}
+
+#[test]
+fn a_member_without_a_quorum_passes_the_liveness_probes() {
+    let mut cluster = configured(3, "");
+    for is_new in [true, false] {
+        cluster.start("s1");
+        let gateway = Gateway::of(cluster.server("s1"));
+        cluster.server("s1").events().wait_for_event("listening", LIMIT);
+        for path in
+            ["/livez", "/health?serializable=true", "/health?exclude=NOSPACE&serializable=true"]
+        {
+            assert_eq!(gateway.get(path).0, 200, "{path}, {is_new}");
+        }
+        assert_eq!(gateway.get("/health").0, 503);
+        cluster.start("s2");
+        cluster.start("s3");
+        gateway.wait_until_healthy();
+        cluster.kill_all();
     }
 }

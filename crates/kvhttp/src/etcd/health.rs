@@ -54,50 +54,61 @@ pub(crate) async fn report(
 
 async fn diagnose(call: &Call, query: &str) -> Result<(), String> {
     let has = |parameter: &str| query.split('&').any(|given| given == parameter);
-    let read_error = |status: Status| format!("RANGE ERROR:{}", status.message());
-    let state = call.handle().state();
-    let consistency = match has("serializable=true") {
-        true => Consistency::Stale,
-        false if state.has_leader => Consistency::Linearizable,
-        false => return Err("RAFT NO LEADER".to_owned()),
-    };
+    let (handle, timeout) = (call.handle(), call.timeout());
+    // This form is a liveness probe. It shows no data, so it must not wait for the cluster.
+    let (state, is_local) = (handle.state(), has("serializable=true"));
+    if !is_local && !state.has_leader {
+        return Err("RAFT NO LEADER".to_owned());
+    }
     if state.is_stopping {
         return Err(read_error(errors::stopped()));
     }
     if state.is_quarantined {
         return Err("DATA MISMATCH".to_owned());
     }
-    if state.level < FeatureLevel::ETCD {
-        return Err(read_error(errors::below_level(&state)));
-    }
-    // Anyone can request this, so a reason never contains names, addresses or log positions.
-    let public_error = |error: ServiceError| match error.kind {
-        ErrorKind::NoLeader
-        | ErrorKind::Timeout
-        | ErrorKind::Overloaded
-        | ErrorKind::ShuttingDown => read_error(errors::service(error)),
-        _ => read_error(Status::unavailable("this server is not ready; see `kvctl status`")),
-    };
-    let (handle, timeout) = (call.handle(), call.timeout());
-    if consistency == Consistency::Linearizable {
-        let needs = (consistency, FeatureLevel::ETCD);
+    if !is_local {
+        if state.level < FeatureLevel::ETCD {
+            return Err(read_error(errors::below_level(&state)));
+        }
+        let needs = (Consistency::Linearizable, FeatureLevel::ETCD);
         handle.read(call.caller(), needs, Scope::Public, timeout).await.map_err(public_error)?;
     }
-    let report = handle.cluster(Caller::Server, Consistency::Stale, timeout).await;
-    let report = report.map_err(public_error)?;
+    let report = match handle.cluster(Caller::Server, Consistency::Stale, timeout).await {
+        Err(error)
+            if is_local && matches!(error.kind, ErrorKind::NoLeader | ErrorKind::NotReady) =>
+        {
+            return Ok(());
+        }
+        report => report.map_err(public_error)?,
+    };
     let mut alarms = report.alarms().into_iter().map(|alarm| alarm.kind.name());
     if let Some(name) = alarms.find(|name| !has(&format!("exclude={name}"))) {
         return Err(format!("ALARM {name}"));
     }
     // A rolling restart must not stop the next member yet.
-    if report.awaits_record && consistency != Consistency::Stale {
+    if report.awaits_record && !is_local {
         return Err("A NEW START IS NOT RECORDED".to_owned());
     }
     // Clients replace their endpoints with the member list, so it must name every healthy server.
-    match report.is_published || consistency == Consistency::Stale {
+    match report.is_published || is_local {
         true => Ok(()),
         false => Err("CLIENT URL NOT PUBLISHED".to_owned()),
     }
+}
+
+fn read_error(status: Status) -> String {
+    format!("RANGE ERROR:{}", status.message())
+}
+
+/// Anyone can request `/health`, so a reason never contains names, addresses or log positions.
+fn public_error(error: ServiceError) -> String {
+    read_error(match error.kind {
+        ErrorKind::NoLeader
+        | ErrorKind::Timeout
+        | ErrorKind::Overloaded
+        | ErrorKind::ShuttingDown => errors::service(error),
+        _ => Status::unavailable("this server is not ready; see `kvctl status`"),
+    })
 }
 
 /// The status of the whole server, which is the only service that etcd reports on.

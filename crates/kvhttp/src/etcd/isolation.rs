@@ -1,4 +1,8 @@
 //! Lists the calls that an isolated server leaves to the other members. It serves all others.
+//!
+//! The Go client retries every unary call that has not started, and reopens its streams of watches
+//! and keep-alives. It does not retry RangeStream or Observe, so a call with one request and a
+//! stream of responses is never refused.
 
 use bytes::Bytes;
 use prost::Message;
@@ -27,7 +31,6 @@ pub(super) fn set_policies(routes: &mut Routes) {
         ("/etcdserverpb.Auth/Authenticate", WhenIsolated::RefuseLogin),
         ("/v3lockpb.Lock/", WhenIsolated::Refuse),
         ("/v3electionpb.Election/", WhenIsolated::Refuse),
-        ("/v3electionpb.Election/Observe", WhenIsolated::Serve),
     ] {
         routes.set_when_isolated(prefix, policy);
     }

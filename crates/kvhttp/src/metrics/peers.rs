@@ -41,7 +41,7 @@ fn members(out: &mut Families<'_>, metrics: &ServerMetrics) -> fmt::Result {
     out.many("etcd_network_known_peers", "1 for each member, including this server.", known)?;
     let others = || members.iter().filter(|it| it.number != local);
     let active = others().map(|it| (labels(it), Sample::flag(it.is_connected)));
-    out.many("etcd_network_active_peers", "Whether a member is connected.", active)?;
+    out.many("etcd_network_active_peers", "Whether a member is connected and responds.", active)?;
     let closed = others()
         .filter_map(|it| Some((labels(it), Counter(metrics.peers.get(&it.id)?.disconnects))));
     out.many("etcd_network_disconnected_peers", "Closed connections to a member.", closed)

@@ -31,7 +31,7 @@ const CALL_BYTES: usize = 4 << 10;
 /// How long a new call that requires a leader waits for one. It covers a failover after a crash.
 const FAILOVER_WAIT: Duration = Duration::from_millis(250);
 
-/// How long a call with one response may continue after the server has begun to shut down.
+/// How long a call that ends by itself may continue after the server has begun to shut down.
 const STOP_GRACE: Duration = Duration::from_millis(1500);
 
 /// The request messages of a call, as protobuf.
@@ -138,9 +138,6 @@ pub(crate) async fn dispatch<S: RequestSource>(
         }
         Handler::ServerStream(handler) => {
             let request = check(source.only().await?).await?;
-            if isolation::applies(&worker.handle, metadata) {
-                Box::pin(isolation::refuse(worker, policy, metadata, Some(&request))).await?;
-            }
             handler(call.lasting().await, request)
         }
         Handler::Bidirectional(handler) => {
@@ -163,7 +160,7 @@ fn run_stream<S: RequestSource>(
 ) -> Replies {
     let counted_route = Rc::clone(route);
     let (handle, route) = (worker.handle.clone(), Rc::clone(route));
-    let interrupted = interrupted(handle.clone(), route.when_isolated.get(), metadata, deadline);
+    let interrupted = interrupted(handle.clone(), Rc::clone(&route), metadata, deadline);
     let start = async move {
         admit(&handle, &route, metadata).await?;
         start.await
@@ -250,13 +247,20 @@ async fn admit(handle: &Handle, route: &Route, metadata: Metadata) -> Result<(),
 /// Completes when a stream must end, with the reason.
 async fn interrupted(
     handle: Handle,
-    policy: WhenIsolated,
+    route: Rc<Route>,
     metadata: Metadata,
     deadline: Option<Instant>,
 ) -> Status {
+    let policy = route.when_isolated.get();
+    let stopped = async {
+        handle.wait_until(ServerState::is_leaving).await;
+        if route.is_brief_stream {
+            sleep(STOP_GRACE).await;
+        }
+    };
     tokio::select! {
         biased;
-        _ = handle.wait_until(ServerState::is_leaving) => errors::stopped(),
+        () = stopped => errors::stopped(),
         status = expired(deadline) => status,
         () = isolation::ends_stream(&handle, policy, metadata) => errors::isolated(),
         () = leader_lost(&handle), if metadata.requires_leader => errors::no_leader(),

@@ -4,10 +4,7 @@
 //! etcd's Go client, which retries them on its next endpoint, or on this one if it has no other.
 //! The calls of other libraries wait for the end of the partition, as they do in etcd.
 
-use std::collections::HashMap;
 use std::future::pending;
-use std::hash::{DefaultHasher, Hash, Hasher};
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -18,19 +15,13 @@ use tonic::Status;
 
 use super::call::request_timeout;
 use super::dispatch::Metadata;
+use super::refusals::Refusals;
 use super::routes::Checked;
 use super::worker::Worker;
 use crate::errors;
 
 /// The number of attempts that the Go client makes by default.
 const CLIENT_ATTEMPTS: u32 = 100;
-
-/// A request is refused without a delay this many times. With 3 endpoints, one call in 81 returns
-/// more often.
-const PROMPT_REFUSALS: u8 = 3;
-
-/// The number of refused requests that are remembered.
-const REFUSALS_MAX: usize = 4096;
 
 /// The delay before a stream is refused. `KeepAliveOnce` retries without any pause.
 const STREAM_DELAY: Duration = Duration::from_millis(10);
@@ -53,25 +44,6 @@ pub(crate) enum WhenIsolated {
     /// It ends a stream of watches after a delay. A new stream first gets the events that this
     /// server has, because a client with one endpoint waits until its watch is created.
     EndWatch,
-}
-
-/// How often each recent request was refused, by its hash.
-#[derive(Default)]
-struct Refusals(Mutex<HashMap<u64, u8>>);
-
-impl Refusals {
-    /// Counts a refusal, and returns whether the client seems to have no other endpoint.
-    fn keeps_returning(&self, request: &Bytes) -> bool {
-        let mut hasher = DefaultHasher::new();
-        request.hash(&mut hasher);
-        let mut counts = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        if counts.len() >= REFUSALS_MAX {
-            counts.clear();
-        }
-        let count = counts.entry(hasher.finish()).or_default();
-        *count = count.saturating_add(1);
-        *count > PROMPT_REFUSALS
-    }
 }
 
 /// Whether [`refuse`] must decide on a new call.
@@ -106,8 +78,12 @@ pub(crate) async fn refuse(
             return Ok(());
         }
         (_, Some(Checked::Small(message) | Checked::Large(message))) => {
-            let returns = worker.shared.state::<Refusals>().keeps_returning(message);
-            (if returns { retry_delay } else { Duration::ZERO }, returns)
+            let refusals = worker.shared.state::<Refusals>();
+            match metadata.requires_leader {
+                true => (Duration::ZERO, refusals.is_one_call(message, metadata.timeout, handle.now())),
+                false if refusals.is_frequent(message) => (retry_delay, false),
+                false => (Duration::ZERO, false),
+            }
         }
     };
     if gives_up && metadata.requires_leader {

@@ -16,6 +16,7 @@ mod dispatch;
 mod gzip;
 pub(crate) mod isolation;
 mod pacer;
+mod refusals;
 mod reply;
 mod routes;
 mod shape;

@@ -54,8 +54,17 @@ pub(crate) struct Route {
     /// connection's read buffer, which any other handler would keep in memory. A call that waits
     /// for a leader before its handler starts keeps it for that time.
     pub(crate) drops_request: bool,
+    /// Whether it is a stream that ends soon, and may therefore continue during a shutdown.
+    pub(crate) is_brief_stream: bool,
     pub(crate) when_isolated: Cell<WhenIsolated>,
     pub(crate) counts: Arc<CallCounts>,
+}
+
+impl Route {
+    /// Whether the Go client makes the call again if the server has refused it.
+    pub(crate) fn is_retried(&self) -> bool {
+        !matches!(self.handler, Handler::ServerStream(_))
+    }
 }
 
 /// A call of etcd's API.
@@ -159,17 +168,27 @@ impl Routes {
         };
         let counts = Arc::new(CallCounts::new(method, grpc_type));
         let drops_request = method.ends_with("KV/Put");
+        let is_brief_stream = method.ends_with("KV/RangeStream");
         let when_isolated = Cell::new(WhenIsolated::Serve);
-        let route =
-            Rc::new(Route { request, handler, needs_level, drops_request, when_isolated, counts });
+        let route = Rc::new(Route {
+            request,
+            handler,
+            needs_level,
+            drops_request,
+            is_brief_stream,
+            when_isolated,
+            counts,
+        });
         self.gateway.extend(gateway.iter().map(|path| (*path, Rc::clone(&route))));
         self.grpc.insert(method, route);
     }
 
-    /// Sets what an isolated server does with the methods whose paths start with `prefix`.
+    /// Sets what an isolated server does with the methods whose paths start with `prefix`, as far
+    /// as the Go client retries them.
     pub(crate) fn set_when_isolated(&mut self, prefix: &str, policy: WhenIsolated) {
         let routes = self.grpc.iter().filter(|(method, _)| method.starts_with(prefix));
-        routes.for_each(|(_, route)| route.when_isolated.set(policy));
+        let retried = routes.map(|(_, route)| route).filter(|route| route.is_retried());
+        retried.for_each(|route| route.when_isolated.set(policy));
     }
 
     pub(crate) fn describe(&self) -> Vec<CallDescription> {

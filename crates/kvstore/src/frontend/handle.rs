@@ -320,7 +320,8 @@ impl Handle {
     }
 
     /// The time on the clock of the service.
-    pub(super) fn now(&self) -> Duration {
+    #[must_use]
+    pub fn now(&self) -> Duration {
         self.shared.started.elapsed()
     }
 }
