@@ -163,9 +163,9 @@ pub use open::{LogEnd, OpenChecks, Recovery, TornTail};
 pub use options::{Fsync, LogId, Options, OptionsError, SEGMENT_BYTES_MAX, SEGMENT_BYTES_MIN};
 pub use preallocate::{Job, JobDone};
 pub use read_only::ReadOnlyDisk;
-pub use real_disk::RealDisk;
 #[doc(hidden)]
 pub use real_disk::free_gradually;
+pub use real_disk::{RealDisk, rename_new};
 pub use repair::LostPayload;
 pub use salvage::{Plan, Salvage};
 pub use scrub::{Scrub, Scrubbed};

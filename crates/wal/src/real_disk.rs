@@ -9,7 +9,7 @@ use std::os::unix::fs::{DirBuilderExt, FileExt, MetadataExt, OpenOptionsExt, Per
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
 
-use rustix::fs::{FallocateFlags, RenameFlags, renameat_with};
+use rustix::fs::{CWD, FallocateFlags, RenameFlags, renameat_with};
 use rustix::io::Errno;
 use rustix::process::{Resource, getrlimit};
 
@@ -176,17 +176,7 @@ impl Disk for RealDisk {
     }
 
     fn rename_new(&self, from: &str, to: &str) -> io::Result<()> {
-        let directory = &self.directory;
-        let flags = RenameFlags::NOREPLACE;
-        match renameat_with(directory, from, directory, to, flags) {
-            // Some file systems do not support `RENAME_NOREPLACE`. Creating a hard link also fails
-            // if the target exists.
-            Err(Errno::INVAL | Errno::NOSYS | Errno::OPNOTSUPP) => {
-                fs::hard_link(self.path.join(from), self.path.join(to))?;
-                fs::remove_file(self.path.join(from))
-            }
-            result => Ok(result?),
-        }
+        rename_new(&self.path.join(from), &self.path.join(to))
     }
 
     fn remove(&self, name: &str) -> io::Result<()> {
@@ -331,6 +321,25 @@ impl File for RealFile {
             // This is only a hint, so a failure is harmless.
             let _ = platform::drop_cache(&self.file, Some(bytes));
         }
+    }
+}
+
+/// Renames a file without replacing an existing one.
+///
+/// # Errors
+/// [`io::ErrorKind::AlreadyExists`] if `to` exists. On a file system that has neither
+/// `RENAME_NOREPLACE` nor hard links, a file that another process creates at the same moment is not
+/// noticed. The lock of a log excludes that.
+#[doc(hidden)]
+pub fn rename_new(from: &Path, to: &Path) -> io::Result<()> {
+    match renameat_with(CWD, from, CWD, to, RenameFlags::NOREPLACE) {
+        Err(Errno::INVAL | Errno::NOSYS | Errno::OPNOTSUPP) => {}
+        result => return Ok(result?),
+    }
+    match fs::hard_link(from, to) {
+        Ok(()) => fs::remove_file(from),
+        Err(_) if to.symlink_metadata().is_ok() => Err(io::ErrorKind::AlreadyExists.into()),
+        Err(_) => fs::rename(from, to),
     }
 }
 

@@ -14,10 +14,11 @@ use std::io;
 use std::os::unix::fs::symlink;
 use std::path::{Path, PathBuf};
 
-use raft::storage::DataDirReport;
-use wal::{Disk, ReadOnlyDisk, RealDisk};
+use raft::storage::{DataDirReport, recovered_directory};
+use wal::{Disk, Lock, ReadOnlyDisk, RealDisk};
 
 use super::error::ServeError;
+use super::layout::is_member_state;
 use super::layout::listing::is_log;
 
 pub(super) const LOG: &str = "log";
@@ -144,6 +145,36 @@ fn follow_moved_log(link: &Path, directory: &Path) -> io::Result<()> {
         (Err(error), _) => format!("is unavailable: {error}\nhint: check that its disk is mounted"),
     };
     Err(io::Error::other(format!("{} {problem}", target.display())))
+}
+
+/// Finds a log that was moved back into its data directory, as an operator of etcd does before
+/// dropping `--wal-dir`. It fails if the log is not there either.
+///
+/// The link stays, because `LOG.owner` refers to it. Its new target is relative, so that a copy of
+/// the data directory uses its own log.
+pub(super) fn find_returned_log(data: &Path, _: &Lock) -> io::Result<()> {
+    let recovered = recovered_directory(&*ReadOnlyDisk::open(data)?).map_err(io::Error::other)?;
+    let to_data = Path::new(if recovered.is_some() { ".." } else { "." });
+    let parent = data.join(recovered.unwrap_or_default());
+    let link = parent.join(LOG);
+    let Some(target) = fs::read_link(&link).ok().filter(|_| !link.exists()) else { return Ok(()) };
+    // `mv` puts the whole directory below its destination if that exists.
+    let with_subdirectories = |directory: PathBuf| {
+        let entries = fs::read_dir(parent.join(&directory)).into_iter().flatten().flatten();
+        let below = Vec::from_iter(entries.map(|entry| directory.join(entry.file_name())));
+        below.into_iter().chain([directory])
+    };
+    let etcds = is_member_state(data).then(|| to_data.join("../wal"));
+    let places = etcds.into_iter().chain([to_data.to_owned()]).flat_map(with_subdirectories);
+    let logs = places.map(|place| place.join(target.file_name().unwrap_or_default()));
+    match Vec::from_iter(logs.filter(|log| parent.join(log).is_dir())).as_slice() {
+        [log] => relink(&link, log),
+        _ => Err(io::Error::other(format!(
+            "its log {} is missing\nhint: check that its disk is mounted; if you have moved the log, \
+             name its new directory with `[wal] dir` or --wal-dir",
+            target.display()
+        ))),
+    }
 }
 
 /// Gives a link another target, atomically and durably.

@@ -5,7 +5,8 @@
 //! path still leads to the log, this directory is a copy.
 //!
 //! Otherwise the directory has been moved, or is a copy whose original is elsewhere. A renamed
-//! directory is older than its log, and keeps that log. Any other gets a copy of the log.
+//! directory is older than its log, and keeps that log. Any other gets a copy of the log. Where a
+//! file system has no birth times, the file `LOG.inode` identifies the link that last used the log.
 
 use std::ffi::OsString;
 use std::fs;
@@ -18,6 +19,7 @@ use raft::storage::recovered_directory;
 use wal::{Lock, ReadOnlyDisk};
 
 use super::log_directory::{LOG, PREFIX, copy_files, new_name, relink, sync};
+use super::platform::birth_time;
 
 /// Fails if the log of the state in `data` belongs to another directory.
 ///
@@ -32,7 +34,7 @@ pub fn refuse_shared_log(data: &Path) -> io::Result<()> {
 pub(super) fn claim(data: &Path, _: &Lock) -> io::Result<Option<String>> {
     let Some(mut log) = SharedLog::of(data)? else { return Ok(None) };
     let (is_owned, mut warning) = (log.is_owned()?, None);
-    if log.is_older_than_link() {
+    if log.is_older_than_link().unwrap_or_else(|| log.has_other_link(is_owned)) {
         let copy = log.target.with_file_name(new_name()?);
         copy_files(&log.target, &copy).inspect_err(|_| drop(fs::remove_dir_all(&copy)))?;
         relink(&log.link, &copy)?;
@@ -42,11 +44,20 @@ pub(super) fn claim(data: &Path, _: &Lock) -> io::Result<Option<String>> {
             log.target.display()
         ));
         (log.owner_file, log.target) = (copy.with_extension("owner"), copy);
-    } else if is_owned {
-        return Ok(None);
     }
-    let written = fs::write(&log.owner_file, log.link.as_os_str().as_bytes());
-    match written.and_then(|()| sync(&log.owner_file)) {
+    let mut records = Vec::new();
+    if !is_owned || warning.is_some() {
+        records.push((log.owner_file.clone(), log.link.as_os_str().as_bytes().to_vec()));
+    }
+    if log.is_older_than_link().is_none() {
+        let (inode, changed) = log.link_identity()?;
+        records.push((log.inode_file(), format!("{inode} {changed}").into_bytes()));
+    }
+    let written = records.iter().try_for_each(|(path, text)| match fs::read(path) {
+        Ok(found) if found == *text => Ok(()),
+        _ => fs::write(path, text).and_then(|()| sync(path)),
+    });
+    match written {
         // A full disk must not prevent a start, and the next one tries again.
         Err(error) if error.kind() == ErrorKind::StorageFull => Ok(warning),
         result => result.map(|()| warning),
@@ -81,11 +92,30 @@ impl SharedLog {
 
     /// A server creates both its directory and the link before the log. Either may be created again
     /// later, but only a copy does that to both. Not every file system records these times.
-    fn is_older_than_link(&self) -> bool {
-        let created = |path: &Path| path.symlink_metadata().ok()?.created().ok();
-        let times = [self.link.parent().and_then(created), created(&self.link)];
-        created(&self.target)
-            .is_some_and(|log| times.iter().all(|it| it.is_some_and(|it| it > log)))
+    fn is_older_than_link(&self) -> Option<bool> {
+        let log = birth_time(&self.target)?;
+        Some(birth_time(self.link.parent()?)? > log && birth_time(&self.link)? > log)
+    }
+
+    /// Whether the log was last used through another link, or may have been. A copy of the log is
+    /// the safe choice in doubt.
+    fn has_other_link(&self, is_owned: bool) -> bool {
+        let recorded = fs::read_to_string(self.inode_file()).unwrap_or_default();
+        match (recorded.split_once(' '), self.link_identity()) {
+            // `chown` changes the time, and some file systems renumber their inodes when mounted.
+            (Some(recorded), Ok((inode, changed))) => recorded.0 != inode && recorded.1 != changed,
+            _ => !is_owned && self.owner_file.exists(),
+        }
+    }
+
+    /// The inode number of the link, and when that inode was last changed.
+    fn link_identity(&self) -> io::Result<(String, String)> {
+        let link = self.link.symlink_metadata()?;
+        Ok((link.ino().to_string(), format!("{}.{:09}", link.ctime(), link.ctime_nsec())))
+    }
+
+    fn inode_file(&self) -> PathBuf {
+        self.target.with_extension("inode")
     }
 
     /// Whether this link is the recorded owner. It fails if another existing link is.

@@ -70,7 +70,9 @@ impl Mount {
         let identity = |path: &Path| path.metadata().ok().map(|it| (it.dev(), it.ino()));
         let device = |path: &Path| path.ancestors().find_map(identity).map(|(device, _)| device);
         let source = self.bind_source.as_deref().and_then(identity);
-        device(directory) == device(parent) && (source.is_none() || source != identity(&point))
+        // A bind mount further down may lead back to the file system above.
+        [directory, &point].into_iter().all(|path| device(path) == device(parent))
+            && (source.is_none() || source != identity(&point))
     }
 }
 

@@ -85,3 +85,18 @@ pub(super) fn exchange(one: &Path, other: &Path) -> io::Result<()> {
 pub(super) fn exchange(_: &Path, _: &Path) -> io::Result<()> {
     Err(io::ErrorKind::Unsupported.into())
 }
+
+/// When a file was created, if its file system records that. It does not follow a symbolic link.
+/// `Metadata::created` always fails with musl.
+#[cfg(target_os = "linux")]
+pub(super) fn birth_time(path: &Path) -> Option<(i64, u32)> {
+    use rustix::fs::{AtFlags, CWD, StatxFlags, statx};
+    let about = statx(CWD, path, AtFlags::SYMLINK_NOFOLLOW, StatxFlags::BTIME).ok()?;
+    let is_known = about.stx_mask & StatxFlags::BTIME.bits() != 0 && about.stx_btime.tv_sec > 0;
+    is_known.then_some((about.stx_btime.tv_sec, about.stx_btime.tv_nsec))
+}
+
+#[cfg(not(target_os = "linux"))]
+pub(super) fn birth_time(path: &Path) -> Option<std::time::SystemTime> {
+    path.symlink_metadata().ok()?.created().ok()
+}

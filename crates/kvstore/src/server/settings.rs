@@ -14,10 +14,10 @@ use tokio::sync::Notify;
 
 use super::error::ServeError;
 use super::layout::{Layout, Prepared, has_state};
-use super::mounts;
 use super::options::{Exposure, Launch};
 use super::text::shell_word;
 use super::warnings::insecure;
+use super::{log_directory, mounts};
 use crate::config::{
     Config, Fsync, RaftConfig, ServerConfig, Source, TlsConfig, Url, WalMode, check_directory,
     socket_path,
@@ -240,8 +240,10 @@ impl Settings {
         let failed = |source| ServeError::Data { path: self.data.clone(), source };
         let open = || wal::RealDisk::open(&self.state).map_err(failed);
         let disk = self.disk.clone().map_or_else(open, Ok)?;
-        if let Some(directory) = &self.wal_dir() {
-            super::log_directory::place(&*disk, &self.state, directory)?;
+        match &self.wal_dir() {
+            Some(directory) => log_directory::place(&*disk, &self.state, directory)?,
+            None => log_directory::find_returned_log(&self.state, &lock_data_dir(&*disk)?)
+                .map_err(failed)?,
         }
         let copied =
             super::log_owner::claim(&self.state, &lock_data_dir(&*disk)?).map_err(failed)?;

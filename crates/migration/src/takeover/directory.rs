@@ -5,6 +5,7 @@
 //! | `snap/`, `wal/` | etcd's files. Nothing changes them. |
 //! | `snap` as a regular file | the fence; etcd's `snap/` is then in `etcd/` |
 //! | `snap/db` as a text file | the same, where the file system cannot exchange two files |
+//! | `snap/etcd/` | etcd's `snap/` if that is a mount point; `etcd/snap` then links to it |
 //! | `takeover.json` | the [`Record`], from the fence on |
 //! | `values/` | value files and checkpoints, until they are installed |
 //! | `takeover-ID.state` | the self-contained state of a plan, until it is installed |
@@ -13,6 +14,7 @@
 use std::ffi::OsString;
 use std::fs::{self, File};
 use std::io::{self, Write};
+use std::os::unix::fs::symlink;
 use std::path::{Path, PathBuf};
 
 use kvstore::server::layout::{self, FENCE_LOG, FENCE_README, FENCE_TEXT};
@@ -23,6 +25,7 @@ use super::error::Error;
 use super::messages::Record;
 
 const DATABASE: &str = "db";
+const RETIRED: &str = "etcd";
 const RECORD: &str = "takeover.json";
 const STATE_PREFIX: &str = "takeover-";
 
@@ -62,7 +65,7 @@ impl Directory {
 
     /// Where etcd's files are kept after the fence.
     pub(super) fn retired(&self) -> PathBuf {
-        self.member.join("etcd")
+        self.member.join(RETIRED)
     }
 
     pub(super) fn is_fenced(&self) -> bool {
@@ -100,17 +103,47 @@ impl Directory {
         Ok(paths)
     }
 
-    /// Tries the [`fence`](Self::fence) on files of its own.
+    /// Whether etcd's files must stay in `snap/`. They cannot leave a mount, and a relative link
+    /// would lead elsewhere after a move.
+    fn is_snap_pinned(&self) -> bool {
+        let snap = self.member.join("snap");
+        // The kernel compares the mounts before it looks for the file, which does not exist.
+        let moved = fs::rename(self.member.join(STATE_PREFIX), snap.join(STATE_PREFIX));
+        moved.is_err_and(|error| error.kind() == io::ErrorKind::CrossesDevices)
+            || snap.read_link().is_ok_and(|target| target.is_relative())
+    }
+
+    /// Tries the [`fence`](Self::fence) on files of its own, in the real directories.
     pub(super) fn try_fence(&self) -> io::Result<()> {
-        const NFS_MAGIC: i128 = 0x6969;
-        if i128::from(statfs(&self.member)?.f_type) == NFS_MAGIC {
-            return Err(io::Error::other("it is on NFS"));
+        const NFS: i128 = 0x6969;
+        const TMPFS: i128 = 0x0102_1994;
+        const OVERLAYFS: i128 = 0x794c_7630;
+        let (snap, is_pinned) = (self.member.join("snap"), self.is_snap_pinned());
+        let kind = |path: &Path| statfs(path).map(|it| i128::from(it.f_type));
+        match kind(&self.member)? {
+            NFS => return Err(io::Error::other("it is on NFS")),
+            own @ (TMPFS | OVERLAYFS) if is_pinned && own != kind(&snap)? => {
+                return Err(io::Error::other(
+                    "only `snap` is on a volume, so kvctl's data next to it would not outlast the \
+                     container; mount the whole data directory",
+                ));
+            }
+            _ => {}
         }
         let trial = self.temporary_directory()?;
-        let [file, directory, link] = ["file", "directory", "link"].map(|it| trial.path().join(it));
+        let [file, directory] = ["file", "directory"].map(|it| trial.path().join(it));
         fs::write(&file, FENCE_TEXT)?;
         fs::create_dir(&directory)?;
-        exchange(&file, &directory).or_else(|_| fs::hard_link(&file, link))
+        if self.is_fenced() {
+            return Ok(());
+        }
+        // Both kinds of fence write to `snap/`: moving a directory changes its entry `..`.
+        let inner = tempfile::Builder::new().prefix(STATE_PREFIX).tempdir_in(&snap)?;
+        if !is_pinned && exchange(&file, &directory).is_ok() {
+            return Ok(());
+        }
+        fs::hard_link(snap.join(DATABASE), inner.path().join(DATABASE))?;
+        if is_pinned { symlink(DATABASE, trial.path().join("link")) } else { Ok(()) }
     }
 
     /// Durably keeps etcd from starting here. There is no moment at which `snap/db` is missing,
@@ -119,13 +152,15 @@ impl Directory {
         let (snap, retired) = (self.member.join("snap"), self.retired().join("snap"));
         if !self.is_fenced() {
             // An interrupted `replace_database` has left links, which may be outdated.
-            if snap.join(FENCE_README).exists() && retired.is_dir() {
-                fs::remove_dir_all(&retired)?;
+            if snap.join(FENCE_README).exists() {
+                self.remove_retired_links()?;
             }
             fs::create_dir_all(self.retired())?;
             fs::write(&retired, FENCE_TEXT)?;
             [&retired, &self.retired(), &self.member].into_iter().try_for_each(|it| sync(it))?;
-            exchange(&retired, &snap).or_else(|_| self.replace_database())?;
+            if self.is_snap_pinned() || exchange(&retired, &snap).is_err() {
+                self.replace_database()?;
+            }
         }
         // An earlier process may have been killed before these.
         [&snap, &self.retired(), &self.member].into_iter().try_for_each(|path| sync(path))?;
@@ -135,23 +170,38 @@ impl Directory {
         Ok(())
     }
 
-    /// The fence for a file system without `RENAME_EXCHANGE`. etcd's files get second names first,
-    /// so that a plain rename over its database is the only step that etcd notices.
+    /// The fence where `snap/` cannot be exchanged. etcd's files get second names first, so that a
+    /// plain rename over its database is the only step that etcd notices.
     fn replace_database(&self) -> io::Result<()> {
         let (snap, retired) = (self.member.join("snap"), self.retired().join("snap"));
         let publish = |name| {
-            let mut file = self.temporary_file()?;
+            let mut file = tempfile::Builder::new().prefix(STATE_PREFIX).tempfile_in(&snap)?;
             file.write_all(FENCE_TEXT.as_bytes())?;
             self.publish(file, &snap.join(name)).and_then(|()| sync(&snap))
         };
         publish(FENCE_README)?;
         fs::remove_file(&retired)?;
-        fs::create_dir(&retired)?;
+        if self.is_snap_pinned() {
+            fs::create_dir(snap.join(RETIRED))?;
+            sync(&snap)?;
+            symlink(Path::new("../snap").join(RETIRED), &retired)?;
+        } else {
+            fs::create_dir(&retired)?;
+        }
         for name in other_files(&snap)?.into_iter().chain([DATABASE.into()]) {
             fs::hard_link(snap.join(&name), retired.join(name))?;
         }
         sync(&retired).and_then(|()| sync(&self.retired()))?;
         publish(DATABASE)
+    }
+
+    /// Removes the second names that [`replace_database`](Self::replace_database) has made.
+    fn remove_retired_links(&self) -> io::Result<()> {
+        let retired = self.retired().join("snap");
+        if retired.is_dir() || retired.is_symlink() {
+            fs::remove_dir_all(retired)?;
+        }
+        ignore_missing(fs::remove_dir_all(self.member.join("snap").join(RETIRED)))
     }
 
     /// Forgets the takeover, and lets etcd start again.
@@ -168,7 +218,7 @@ impl Directory {
             sync(&snap)?;
             fs::rename(retired.join(DATABASE), snap.join(DATABASE))?;
             sync(&snap)?;
-            fs::remove_dir_all(retired)?;
+            self.remove_retired_links()?;
             fs::remove_file(snap.join(FENCE_README))?;
         } else {
             exchange(&retired, &snap)?;

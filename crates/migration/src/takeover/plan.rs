@@ -1,6 +1,6 @@
 //! Turns a converted store into a plan, and a plan into the members of a cluster.
 
-use kvstore::server::takeover_cluster_name;
+use kvstore::server::{first_term, takeover_cluster_name};
 use kvstore::store::{Conversion, MemberAttributes, MemberKey, Store, UrlList};
 use raft::bootstrap::InitialCluster;
 use raft::node::{
@@ -22,6 +22,9 @@ pub(super) fn own_plan(
     mut conversion: Conversion,
 ) -> Result<(Plan, Store), Error> {
     let id = generate(&SystemRandom::new()).map_err(|_| invalid("no random numbers"))?;
+    // A restore has reset etcd's term, and may have kept its cluster ID.
+    let name = takeover_cluster_name(record.origin.cluster);
+    let term_min = record.origin.restored.map_or(0, |_| first_term(&name).0);
     let mut plan = Plan {
         id: u64::from_le_bytes(id.expose()),
         origin: record.origin,
@@ -31,7 +34,7 @@ pub(super) fn own_plan(
         etcd_end: LogEnd { term: source.log.end().0, index: source.last_index() },
         index: 0,
         // Some clients take a server with a lower term than before for a stale one.
-        term: source.log.state.term.max(source.log.end().0) + 1,
+        term: term_min.max(source.log.state.term.max(source.log.end().0) + 1),
         state: Checksum::default(),
     };
     // A member that still runs etcd is listed with its name and its URLs.

@@ -75,7 +75,7 @@ pub use log_store::{LogError, LogFindings, LogOptions, LogStore, Preallocation, 
 pub use peer_epochs::{DirEpoch, EpochCheck, PeerEpochs};
 pub use quorum_loss::{
     Gap, QuorumLossError, QuorumLossRecovery, RecoveryOptions, RecoveryReport, RestoreOptions,
-    check_restore_target, restore_snapshot, restore_snapshot_reserving,
+    check_restore_disk, check_restore_target, restore_snapshot, restore_snapshot_reserving,
 };
 #[doc(hidden)]
 pub use quorum_loss::{

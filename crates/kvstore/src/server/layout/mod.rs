@@ -22,8 +22,8 @@ use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 
-use raft::storage::{DataDirError, check_restore_target};
-use wal::RealDisk;
+use raft::storage::{DataDirError, check_restore_disk, check_restore_target};
+use wal::{ReadOnlyDisk, RealDisk};
 
 pub use self::fence::{FENCE_TEXT, README as FENCE_README, is_fenced};
 pub use self::listing::FENCE_LOG;
@@ -145,11 +145,8 @@ pub(super) fn check_restore_directory(directory: &Path) -> Result<(), ServeError
     check_directory(directory)?;
     // A later mount would hide the restored data.
     super::mounts::refuse_unmounted(directory).map_err(|source| failed(directory, source))?;
-    let name = |item: io::Result<fs::DirEntry>| Ok(item?.file_name().to_string_lossy().into());
-    let names: io::Result<Vec<String>> =
-        fs::read_dir(directory).and_then(|items| items.map(name).collect());
-    match names {
-        Ok(names) => Ok(check_restore_target(&directory.display().to_string(), &names)?),
+    match fs::read_dir(directory).and_then(|_| ReadOnlyDisk::open(directory)) {
+        Ok(disk) => Ok(check_restore_disk(&*disk)?),
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
         Err(source) => Err(failed(directory, source)),
     }
@@ -164,7 +161,7 @@ fn member_state(data: &Path) -> PathBuf {
 }
 
 /// Whether `directory` is `member/kvctl`. It must not get a `member` of its own.
-fn is_member_state(directory: &Path) -> bool {
+pub(super) fn is_member_state(directory: &Path) -> bool {
     directory.ends_with(STATE) && directory.parent().is_some_and(is_fenced)
 }
 

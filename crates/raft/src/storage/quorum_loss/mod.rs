@@ -65,8 +65,8 @@ use crate::storage::state_machine::StateMachine;
 
 pub use error::QuorumLossError;
 pub use restore::{
-    RestoreOptions, check_restore_target, restore_loaded, restore_member, restore_snapshot,
-    restore_snapshot_reserving, restore_staged_member, restore_streamed,
+    RestoreOptions, check_restore_disk, check_restore_target, restore_loaded, restore_member,
+    restore_snapshot, restore_snapshot_reserving, restore_staged_member, restore_streamed,
 };
 pub use stopped::StoppedState;
 pub use target::{Gap, StreamedState};

@@ -5,7 +5,8 @@
 //! 3. The identity is written into the marker, and the marker is renamed to `identity`.
 //!
 //! The rename is atomic, so the marker and the identity never exist together. No server has
-//! therefore used the data in a directory with a marker, and the next restore may remove it.
+//! therefore used the data in a directory with a marker, and the next restore may remove it. The
+//! identity of a server that has only waited for a cluster becomes the marker in the same way.
 
 use std::io::{self, Write};
 use std::sync::Arc;
@@ -17,6 +18,7 @@ use super::super::atomic_file::lock_data_dir;
 use super::super::data_dir::{DataDirError, INITIAL_CLUSTER, LOCK, LOG, RESTORE_MARKER, SNAPSHOTS};
 use super::super::identity::{self, Identity, IdentityFile, Stage};
 use super::super::log_store::LogOptions;
+use super::super::peer_epochs::NAME as PEER_EPOCHS;
 use super::super::snapshot_export::SnapshotFile;
 use super::super::snapshot_store::staging::{LinkFile, StagedSnapshots};
 use super::error::QuorumLossError;
@@ -53,13 +55,41 @@ pub fn check_restore_target(path: &str, names: &[String]) -> Result<(), QuorumLo
     let is_marked = names.iter().any(|name| name == RESTORE_MARKER);
     let is_foreign = |name: &&String| match name.as_str() {
         LOCK | LOST_AND_FOUND | RESTORE_MARKER => false,
-        LOG | SNAPSHOTS | INITIAL_CLUSTER => !is_marked,
-        other => !is_marked || other.strip_suffix(".new") != Some(INITIAL_CLUSTER),
+        LOG | SNAPSHOTS => !is_marked,
+        other => {
+            !is_marked || ![INITIAL_CLUSTER, PEER_EPOCHS].contains(&other.trim_end_matches(".new"))
+        }
     };
     match names.iter().filter(is_foreign).min() {
         Some(found) => Err(QuorumLossError::NotEmpty { path: path.into(), found: found.clone() }),
         None => Ok(()),
     }
+}
+
+/// Checks that a directory is empty, or has only the files of an unfinished restore, or those of a
+/// server that has never had any data.
+///
+/// # Errors
+/// [`QuorumLossError::NotEmpty`], or the directory cannot be read.
+#[doc(hidden)]
+pub fn check_restore_disk(disk: &dyn Disk) -> Result<(), QuorumLossError> {
+    let io = |source| DataDirError::Io { path: disk.path(""), source };
+    let mut names = [disk.list().map_err(io)?, disk.subdirectories().map_err(io)?].concat();
+    if names.iter().any(|name| name == identity::NAME) && has_only_waited(disk, &names) {
+        names.retain(|name| name != identity::NAME);
+        names.push(RESTORE_MARKER.to_owned());
+    }
+    check_restore_target(&disk.path(""), &names)
+}
+
+/// The identity may be an old copy, so the log and the snapshots must be empty too.
+fn has_only_waited(disk: &dyn Disk, names: &[String]) -> bool {
+    let is_empty = |name: &&str| {
+        let files = || disk.subdirectory(name).and_then(|directory| directory.list());
+        !names.iter().any(|it| it == name) || files().is_ok_and(|it| it.iter().all(|it| it == LOCK))
+    };
+    IdentityFile::open(disk).is_ok_and(|it| !matches!(it.identity().stage, Stage::Member { .. }))
+        && [LOG, SNAPSHOTS].iter().all(is_empty)
 }
 
 /// Creates the data directory of a new cluster with the state of a snapshot, and returns the
@@ -203,9 +233,8 @@ fn write_directory(
 ) -> Result<(), QuorumLossError> {
     let io = |source| DataDirError::Io { path: disk.path(""), source };
     let lock = Arc::new(lock_data_dir(disk.as_ref())?);
-    let names = [disk.list().map_err(io)?, disk.subdirectories().map_err(io)?].concat();
-    check_restore_target(&disk.path(""), &names)?;
-    mark(disk.as_ref(), &names).map_err(io)?;
+    check_restore_disk(disk.as_ref())?;
+    mark(disk.as_ref()).map_err(io)?;
 
     let target = RecoveryTarget::at(Arc::clone(disk)).map_err(io)?;
     target.clear_subdirectories()?;
@@ -231,9 +260,16 @@ fn initial_state<M: StateMachine>(
     Ok(InitialState { machine, position, term: position.term, gap })
 }
 
-fn mark(disk: &dyn Disk, names: &[String]) -> io::Result<()> {
-    if !names.iter().any(|name| name == RESTORE_MARKER) {
+fn mark(disk: &dyn Disk) -> io::Result<()> {
+    let names = disk.list()?;
+    let has = |wanted| names.iter().any(|name| name == wanted);
+    if has(identity::NAME) {
+        disk.rename(identity::NAME, RESTORE_MARKER)?;
+    } else if !has(RESTORE_MARKER) {
         disk.create(RESTORE_MARKER)?.sync_all()?;
+    }
+    if has(PEER_EPOCHS) {
+        disk.remove(PEER_EPOCHS)?;
     }
     disk.sync()
 }
