@@ -1,5 +1,5 @@
-//! The wall clock. It can jump, so timeouts and leases use the monotonic clock instead. It is for
-//! timestamps, certificates, tokens and the first revision after a restore.
+//! The wall clock. It can jump, so timeouts, leases and tokens use the monotonic clock instead. It
+//! is for timestamps, certificates, JWTs and the first revision after a restore.
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 

@@ -4,13 +4,20 @@
 /// The longest piece of a value that a table or a message shows.
 const SHOWN_CHARS_MAX: usize = 60;
 
+/// Whether a character controls a terminal, ends a line, or changes the direction of the text.
+#[must_use]
+pub fn is_unprintable(character: char) -> bool {
+    character.is_control()
+        || matches!(character, '\u{61c}' | '\u{200e}' | '\u{200f}' | '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
+}
+
 /// Bytes as text of one line: control characters, backslashes and what is not UTF-8 are escaped, so
 /// that different bytes never look the same.
 #[must_use]
 pub fn visible(bytes: &[u8]) -> String {
     let mut text = String::with_capacity(bytes.len());
     for chunk in bytes.utf8_chunks() {
-        let needs_escape = |character: char| character.is_control() || character == '\\';
+        let needs_escape = |character: char| is_unprintable(character) || character == '\\';
         for part in chunk.valid().split_inclusive(needs_escape) {
             let mut plain = part.chars();
             match plain.next_back().filter(|last| needs_escape(*last)) {
@@ -50,6 +57,7 @@ mod tests {
         let text = visible(&all);
         assert!(!text.chars().any(char::is_control), "{text}");
         assert_eq!(visible(b"a\n\x1b[31m\xff\xc3\xa9"), "a\\n\\u{1b}[31m\\xffé");
+        assert_eq!(visible("a\u{202e}b".as_bytes()), r"a\u{202e}b");
         assert_eq!(visible(br"a\n"), r"a\\n", "which is not a and a new line");
     }
 

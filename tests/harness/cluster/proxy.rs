@@ -36,6 +36,7 @@ struct State {
     open: Vec<Relayed>,
     /// Servers that do not come through.
     kept_away: BTreeSet<String>,
+    refuses_clients: bool,
     /// The bytes per second that the other servers share, and until when they have used them.
     bandwidth: Option<(u32, Instant)>,
     /// The shortest time for which the bytes of other servers are held.
@@ -147,6 +148,19 @@ impl Proxy {
         state.cut(|from| from.server().is_some_and(|id| servers.contains(id)));
         state.kept_away = servers;
     }
+
+    /// Closes the connections of clients, and accepts none until
+    /// [`admit_clients`](Self::admit_clients).
+    pub fn refuse_clients(&self) {
+        let mut state = self.shared.state();
+        state.cut(|from| *from == Caller::Client);
+        state.refuses_clients = true;
+    }
+
+    /// Accepts clients again.
+    pub fn admit_clients(&self) {
+        self.shared.state().refuses_clients = false;
+    }
 }
 
 impl Drop for Proxy {
@@ -166,7 +180,7 @@ fn relay(mut client: TcpStream, server: SocketAddrV4, shared: &Arc<Shared>) -> i
     let (counts, is_peer) = (matches!(from, Caller::Snapshots(_)), from.server().is_some());
     {
         let mut state = shared.state();
-        if from.server().is_some_and(|id| state.kept_away.contains(id)) {
+        if from.server().map_or(state.refuses_clients, |id| state.kept_away.contains(id)) {
             return Ok(());
         }
         state.open.push(Relayed { from, ends });

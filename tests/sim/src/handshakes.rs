@@ -7,9 +7,7 @@ use bytes::BytesMut;
 use kvstore::peer_identity::{self, HandshakeError, PeerSession, RETRY_AFTER, VERIFY_TIMEOUT};
 use kvstore::wire::PROTOCOL_VERSION_MAX;
 use kvstore::wire::frame::{self, HANDSHAKE_FRAME_BYTES_MAX};
-use kvstore::wire::handshake::{
-    Answer, Hello, PeerHello, Role, VersionRange, Welcome, level_of_version,
-};
+use kvstore::wire::handshake::{Answer, Hello, PeerHello, Role, VersionRange, Welcome};
 use raft::bootstrap::ServerAddr;
 use raft::driver::Input;
 use raft::node::{Member, Term};
@@ -198,7 +196,7 @@ impl World {
             return Ok(None);
         };
         let caller = host.check_hello(peer_epochs, hello);
-        let caller = match caller.and_then(|it| host.check_level(it, level_of_version(version))) {
+        let caller = match caller.and_then(|it| host.check_version(it, version)) {
             Ok(caller) => caller,
             Err(HandshakeError::RolledBack { member, epoch, .. }) => {
                 return Err(taken_for_a_copy(member, epoch));

@@ -1,6 +1,6 @@
 //! Opens a connection to a server: TCP, TLS if it is configured, the handshake and the login. If
-//! the server's address does not serve this client, it uses the server's port for clients, or a
-//! [relay](crate::wire::relay).
+//! the server is unreachable or full, or its address does not serve this client, it uses the
+//! server's port for clients, or a [relay](crate::wire::relay).
 
 use super::cause::{Cause, TlsProblem};
 use super::connection::{ANSWER_BYTES_MAX, Path};
@@ -189,16 +189,19 @@ pub(super) async fn connect(
         Some(route) => {
             // A relayed connection is logged in already.
             let mut relayed = Box::pin(connect_through(route, expected, connect_timeout));
-            let first = tokio::select! {
-                result = direct.as_mut() => result,
+            tokio::select! {
+                result = direct.as_mut() => match result {
+                    Ok(link) if !link.path.is_full => link,
+                    Ok(link) => match relayed.await {
+                        Ok(relayed) if !relayed.path.is_full => return Ok(relayed),
+                        _ => link,
+                    },
+                    Err(error) => return relayed.await.map_err(|other| error.or_of_relay(other)),
+                },
                 result = sleep_before(relayed.as_mut()) => match result {
                     Ok(link) => return Ok(link),
-                    Err(other) => Ok(direct.await.map_err(|error| error.or_of_relay(other))?),
+                    Err(other) => direct.await.map_err(|error| error.or_of_relay(other))?,
                 },
-            };
-            match first {
-                Ok(link) => link,
-                Err(error) => return relayed.await.map_err(|other| error.or_of_relay(other)),
             }
         }
     };
@@ -259,7 +262,8 @@ async fn connect_through(
             return Err(ConnectError::Login(failure.error));
         }
         // The members may use plaintext among themselves.
-        let path = Path { relays_at: None, may_carry_passwords: *allows_plaintext_password };
+        let may_carry_passwords = *allows_plaintext_password;
+        let path = Path { relays_at: None, is_relayed: true, may_carry_passwords, ..link.path };
         Ok(Handshaken { welcome: expected.read_welcome(&frame)?, path, ..link })
     };
     timeout(limit, relayed).await.unwrap_or(Err(ConnectError::TimedOut(limit)))
@@ -332,8 +336,8 @@ async fn send_hello(
     if security.account.is_some() && !may_carry_passwords {
         return Err(ConnectError::PlaintextPassword);
     }
-    let path =
-        Path { relays_at: directions.relays.then(|| address.to_owned()), may_carry_passwords };
+    let (relays_at, is_full) = (directions.relays.then(|| address.to_owned()), directions.is_full);
+    let path = Path { relays_at, is_relayed: false, is_full, may_carry_passwords };
     Ok(Handshaken { stream, welcome, input, path })
 }
 

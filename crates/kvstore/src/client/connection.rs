@@ -30,6 +30,10 @@ pub(super) struct Connection {
 pub(super) struct Path {
     /// The address of the connection, if the server offers there to relay others.
     pub(super) relays_at: Option<String>,
+    /// Whether it passes through another member.
+    pub(super) is_relayed: bool,
+    /// Whether it is beyond the connection limit of the server, or of the member that relays it.
+    pub(super) is_full: bool,
     pub(super) may_carry_passwords: bool,
 }
 

@@ -177,6 +177,12 @@ impl Call<'_> {
                 }
                 next => next,
             },
+            // Another server can relay the next connection to it, once this client knows one.
+            ErrorCode::Overloaded if pooled.connection.path.is_full => {
+                attempts.refusal = Some(Box::new(refused));
+                pooled.connection.hang_up();
+                Retry::AfterPause
+            }
             ErrorCode::ShuttingDown => {
                 pool.forget_leader(index);
                 attempts.refusal = Some(Box::new(refused));

@@ -7,7 +7,9 @@ use super::connection::{NoAnswer, PendingAnswer, SendError, Sent};
 use super::error::ClientError;
 use super::options::Redirect;
 use super::security::PLAINTEXT_PASSWORD;
-use super::server_pool::{PooledConnection, ServerChoice, ServerIndex, Unreachable};
+use super::server_pool::{
+    PooledConnection, ServerChoice, ServerIndex, Unreachable, refresh_members,
+};
 use super::session::{OpenRequest, RequestId};
 use crate::store::auth::AuthError;
 use crate::store::command::{Command, SessionTag};
@@ -25,6 +27,7 @@ use crate::wire::usage::UsageRequest;
 use crate::wire::{Consistency, Message, Response, Route};
 use bytes::BytesMut;
 use std::pin::pin;
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep_until, timeout_at};
 
@@ -226,6 +229,10 @@ impl<'a> Call<'a> {
         }
     }
 
+    fn follows_redirects(&self) -> bool {
+        self.inner.options.redirect == Redirect::Follow
+    }
+
     fn server_choice(&self) -> ServerChoice {
         match (self.inner.options.redirect, &self.kind) {
             (Redirect::Never, _) => ServerChoice::Only(0),
@@ -294,6 +301,9 @@ impl<'a> Call<'a> {
                 Err(_) => return CallResult::Unreachable,
             };
             asked = Some(pooled.index);
+            if pooled.connection.path.is_full && pooled.others == 0 && self.follows_redirects() {
+                refresh_members(&Arc::downgrade(&self.inner.pool)).await;
+            }
             if let Some(next) = self.skip_unsuitable(&pooled) {
                 retry = next;
                 continue;

@@ -1,6 +1,8 @@
 //! The cluster as its members see it: every server is asked about itself, and together they tell
 //! who leads.
 
+use std::collections::BTreeSet;
+
 use super::cause::Cause;
 use super::endpoint::Endpoint;
 use super::error::{ClientError, ServerCondition, ServerReport};
@@ -92,6 +94,19 @@ impl ClusterStatus {
             report.warnings.iter().map(|text| format!("{}: {text}", report.node))
         });
         reasons.collect()
+    }
+
+    /// Returns each server once. An address without a known ID that has not responded is left out if
+    /// a member has not responded either, because it is probably another address of that member.
+    pub fn distinct_servers(&self) -> Vec<&ServerStatus> {
+        let is_missing = |it: &ServerStatus| it.endpoint.id.is_some() && it.report.is_err();
+        let hides_unknown = self.servers.iter().any(is_missing);
+        let mut ids = BTreeSet::new();
+        let distinct = self.servers.iter().filter(|server| match &server.endpoint.id {
+            Some(id) => ids.insert((id, server.report.as_ref().ok().map(|it| it.incarnation))),
+            None => !hides_unknown,
+        });
+        distinct.collect()
     }
 
     /// Returns the reports of the servers that responded.

@@ -98,9 +98,12 @@ impl ConnectionSlot {
     }
 
     /// A slot beyond the limit on clients.
-    pub(crate) fn in_reserve(permit: Permit, refusal: Arc<str>) -> (ConnectionSlot, SlotMonitor) {
+    pub(crate) fn in_reserve(
+        permit: Permit,
+        refusal: Option<Arc<str>>,
+    ) -> (ConnectionSlot, SlotMonitor) {
         let (slot, monitor) = ConnectionSlot::new(permit, &Arc::default());
-        (ConnectionSlot { refusal: Some(refusal), ..slot }, monitor)
+        (ConnectionSlot { refusal, ..slot }, monitor)
     }
 
     /// Set if the connection is beyond the limit on clients. It may then make only health checks
@@ -108,6 +111,11 @@ impl ConnectionSlot {
     #[must_use]
     pub fn refusal(&self) -> Option<&Arc<str>> {
         self.refusal.as_ref()
+    }
+
+    /// Whether the server may take the slot back.
+    pub(crate) fn is_evictable(&self) -> bool {
+        Arc::strong_count(&self.activity) > 1
     }
 
     /// Records that the connection has a request in flight.

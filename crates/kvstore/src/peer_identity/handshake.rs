@@ -27,6 +27,8 @@ pub struct PeerSession {
     pub epoch: DirEpoch,
     /// The cluster that it says it belongs to.
     pub cluster: Option<[u8; 16]>,
+    /// The protocol version of the connection.
+    pub version: u16,
     /// The highest feature level that it can apply, which follows from its protocol version.
     pub level: FeatureLevel,
     /// It has made this connection, and reads the responses on it if it cannot be dialed.
@@ -47,12 +49,13 @@ impl PeerSession {
     pub fn new(member: Member, epoch: DirEpoch, cluster: Option<[u8; 16]>) -> Self {
         let (is_verified, is_recorded_as_member) = (Cell::new(false), Cell::new(false));
         let failed_address = RefCell::default();
-        // `check_level` replaces this with the level from the handshake.
-        let level = level_of_version(VersionRange::OURS.min);
+        // `check_version` replaces these with what the handshake says.
+        let (version, level) = (VersionRange::OURS.min, level_of_version(VersionRange::OURS.min));
         Self {
             member,
             epoch,
             cluster,
+            version,
             level,
             is_duplex: false,
             hold: None,
@@ -261,21 +264,22 @@ impl LocalServer<'_> {
             hold: Some(welcome.level).filter(|level| *level < supported),
             ..PeerSession::new(member, welcome.epoch.into(), welcome.cluster_id)
         };
-        self.check_level(session, supported).map_err(|error| error.to_string())
+        self.check_version(session, welcome.version).map_err(|error| error.to_string())
     }
 
-    /// Notes in a session which level its peer can apply.
+    /// Notes in a session its protocol version, and therefore which level its peer can apply.
     ///
     /// # Errors
-    /// The cluster has a higher one.
-    pub fn check_level(
+    /// The cluster has a higher level.
+    pub fn check_version(
         &self,
         session: PeerSession,
-        level: FeatureLevel,
+        version: u16,
     ) -> Result<PeerSession, HandshakeError> {
+        let level = level_of_version(version);
         match level < self.level {
             true => Err(HandshakeError::Outdated { peer: session.member.id, level: self.level }),
-            false => Ok(PeerSession { level, ..session }),
+            false => Ok(PeerSession { version, level, ..session }),
         }
     }
 

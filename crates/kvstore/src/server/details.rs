@@ -51,6 +51,8 @@ impl Server {
             latency: Some(self.latency_report()),
             sees_other_cluster: self.other_cluster().is_some(),
             reserved_members: reserved_members(&self.local),
+            is_at_connection_limit: self.connection_problem().is_some(),
+            skewed_clocks: self.peers.skewed_clocks().map(|id| id.to_string()).collect(),
         }
     }
 }
@@ -65,11 +67,13 @@ fn reserved_members(local: &LocalMember) -> Vec<ReservedMember> {
 }
 
 /// A takeover leaves etcd's files next to the state, and its log in a separate log directory if
-/// there is one. The report names the second directory once the first has been deleted.
+/// there is one. A mounted `snap` keeps its files too. The report names the first that remains.
 fn etcd_files(local: &LocalMember) -> Option<String> {
     local.etcd_cluster_id()?;
     let state = Some(local.settings.state.with_file_name("etcd"));
     let state = state.filter(|path| path.join("snap").is_dir());
+    let mounted = Some(local.settings.state.with_file_name("snap").join("etcd"));
+    let state = state.or_else(|| mounted.filter(|path| path.is_dir()));
     let log = || Some(local.settings.wal_dir()?.join("etcd")).filter(|path| path.is_dir());
     Some(std::path::absolute(state.or_else(log)?).ok()?.display().to_string())
 }
@@ -77,7 +81,7 @@ fn etcd_files(local: &LocalMember) -> Option<String> {
 fn unconnected_voters(local: &LocalMember, peers: &Peers) -> Vec<String> {
     let voters = local.node().into_iter().flat_map(|node| node.configuration().voters());
     let others = voters.map(|voter| voter.member).filter(|member| *member != local.me);
-    let unconnected = others.filter(|member| !peers.is_connected_to(*member));
+    let unconnected = others.filter(|member| !peers.is_active(*member));
     unconnected.map(|member| member.id.to_string()).collect()
 }
 

@@ -23,7 +23,7 @@ use super::state::{Server, SharedServer};
 use super::warnings::disk_space::no_space;
 use crate::activity::timestamp;
 use crate::clock;
-use crate::frontend::{ReplyTo, Submission, WorkerPool};
+use crate::frontend::{Issued, ReplyTo, Submission, WorkerPool};
 use crate::leader::maintenance::{LeaderState, UNAWAITED_TRANSFER};
 use crate::service::{Service, member_number};
 use crate::store::Store;
@@ -45,6 +45,8 @@ pub(super) struct EventLoop {
     submissions: Vec<Submission>,
     /// The users by which requests are named.
     auth: Arc<Auth>,
+    /// When this server had last applied everything that its leader was known to have committed.
+    up_to_date_at: Option<Duration>,
     pub(super) turn_runner: Option<Box<dyn TurnRunner>>,
 }
 
@@ -55,8 +57,8 @@ impl EventLoop {
         workers: Rc<WorkerPool>,
         timer: LoopTimer,
     ) -> EventLoop {
-        let (submissions, auth) = Default::default();
-        EventLoop { server, service, workers, timer, submissions, auth, turn_runner: None }
+        let (submissions, auth, up_to_date_at, turn_runner) = Default::default();
+        EventLoop { server, service, workers, timer, submissions, auth, up_to_date_at, turn_runner }
     }
 
     /// Takes turns until an error ends the server.
@@ -219,7 +221,7 @@ impl EventLoop {
             server.propose_maintenance(*now);
         }
         server.record_new_starts();
-        self.publish_state(server);
+        self.publish_state(server, *now);
         self.service.take_pinned_views().iter().for_each(|it| self.workers.before_compaction(it));
         if server.emit_node_events(events) {
             self.publish_identity(&server.local);
@@ -242,7 +244,7 @@ impl EventLoop {
     }
 
     /// Updates what the workers know without a request to the event loop.
-    fn publish_state(&mut self, server: &mut Server) {
+    fn publish_state(&mut self, server: &mut Server, now: Duration) {
         let state = self.workers.state();
         if let Some(node) = server.local.node() {
             state.update(node, server.local.level(), self.service.isolation());
@@ -250,9 +252,14 @@ impl EventLoop {
         let Some(store) = server.local.store() else { return };
         state.set_revision(store.revision());
         if !Arc::ptr_eq(store.shared_auth(), &self.auth) {
+            let issued = Issued { earliest: self.up_to_date_at, latest: now };
+            server.settings.login_policy.ages.update(&self.auth, store.shared_auth(), issued);
             self.auth = Arc::clone(store.shared_auth());
             server.recorder.set_auth(Arc::clone(&self.auth));
             state.set_auth_enabled(self.auth.is_enabled());
+        }
+        if self.service.is_up_to_date(server) {
+            self.up_to_date_at = Some(now);
         }
     }
 

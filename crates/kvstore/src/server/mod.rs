@@ -350,6 +350,7 @@ fn spawn_tasks(
     spawn_local(peer::outbound::follow_members(Rc::clone(server)));
     spawn_local(peer::reachability::probe_silent_leader(Rc::clone(server)));
     spawn_local(peer::ack_timeout::run(Rc::clone(server)));
+    spawn_local(peer::ping::run(Rc::clone(server)));
     spawn_local(peer::join::request_to_join(Rc::clone(server)));
     spawn_local(peer::claims::run(Rc::clone(server)));
     spawn_local(peer::former_members::run(Rc::clone(server)));

@@ -57,6 +57,12 @@ impl Prober {
         }
     }
 
+    /// Whether this server led, or heard its leader, in the last turn.
+    #[cfg(feature = "server")]
+    pub(super) fn hears_leader(&self) -> bool {
+        self.round == 0
+    }
+
     pub(super) fn next_deadline(&self) -> Option<Duration> {
         self.next_round_at
     }

@@ -152,6 +152,17 @@ impl<R: Requester> Service<R> {
         self.prober.isolation()
     }
 
+    /// Whether this server hears its leader, and has applied all that the leader has announced.
+    #[cfg(feature = "server")]
+    pub(crate) fn is_up_to_date(&self, host: &impl super::host::Host) -> bool {
+        host.replica().is_some_and(|replica| {
+            let node = replica.node();
+            self.prober.hears_leader()
+                && node.applied() >= replica.announced_commit()
+                && has_applied_own_term(node)
+        })
+    }
+
     /// When this server last lost its leader.
     #[must_use]
     pub(crate) fn leaderless_since(&self) -> Duration {

@@ -555,7 +555,7 @@ impl fmt::Display for Words<'_> {
         for chunk in shown.utf8_chunks() {
             for character in chunk.valid().chars() {
                 // A backslash too, or `\n` could be a new line or two characters.
-                match character.is_control() || character == '\\' {
+                match crate::escape::is_unprintable(character) || character == '\\' {
                     true => write!(formatter, "{}", character.escape_default())?,
                     false => formatter.write_char(character)?,
                 }

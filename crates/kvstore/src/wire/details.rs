@@ -102,6 +102,12 @@ pub struct DetailReport {
     /// this field.
     #[serde(skip)]
     pub reserved_members: Vec<ReservedMember>,
+    /// Whether all its client connections are in use. A report may end before this field.
+    #[serde(skip)]
+    pub is_at_connection_limit: bool,
+    /// The IDs of the members whose clocks differ from its own. A report may end before this field.
+    #[serde(skip)]
+    pub skewed_clocks: Vec<String>,
 }
 
 /// A reservation for a member that has not joined.
@@ -182,6 +188,8 @@ impl Message for DetailReport {
             append_optional(out, &self.latency),
             append_optional(out, &self.sees_other_cluster),
             append_optional(out, &self.reserved_members),
+            append_optional(out, &self.is_at_connection_limit),
+            append_optional(out, &self.skewed_clocks),
         ];
         out.truncate(ends.into_iter().flatten().max().unwrap_or(required_end));
     }
@@ -203,6 +211,8 @@ impl Message for DetailReport {
             latency: take_optional(&mut rest)?,
             sees_other_cluster: take_optional(&mut rest)?,
             reserved_members: take_optional::<ReservedList>(&mut rest)?.0,
+            is_at_connection_limit: take_optional(&mut rest)?,
+            skewed_clocks: take_optional::<ServerIds>(&mut rest)?.0,
             ..report
         })
     }

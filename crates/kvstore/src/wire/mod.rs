@@ -29,6 +29,7 @@ pub mod latency;
 pub mod lease;
 #[cfg(feature = "service")]
 pub mod peer;
+pub mod ping;
 pub mod query;
 pub mod quota;
 pub mod read_txn;
@@ -58,4 +59,4 @@ pub use response::{ErrorCode, LeaderHint, RequestOutcome, Response};
 /// The oldest version of the protocol that this build speaks: that of release 0.1.2.
 pub const PROTOCOL_VERSION_MIN: u16 = 7;
 /// The latest version of the protocol that this build speaks.
-pub const PROTOCOL_VERSION_MAX: u16 = 8;
+pub const PROTOCOL_VERSION_MAX: u16 = 9;

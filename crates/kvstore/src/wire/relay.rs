@@ -1,5 +1,5 @@
-//! How a client reaches a server whose `addr` does not serve it: at another port of the same host,
-//! or through a member that relays its connection.
+//! How a client reaches a server that does not serve it at its `addr`: at another port of the same
+//! host, or through a member that relays its connection.
 //!
 //! A handshake has no room for new fields, but its request ID is unused, and every release ignores
 //! it. The flags below are in that field, so they need no protocol version.
@@ -23,14 +23,19 @@ pub const RELAY_HELLO: u64 = 1 << 16;
 /// dialed all the same, it is sent messages on this connection.
 pub const DUPLEX_HELLO: u64 = 1 << 17;
 
+/// The flag of [`Directions::is_full`].
+const FULL: u64 = 1 << 18;
+
 /// The longest frame of these messages, and of the responses to them.
 pub const RELAY_FRAME_BYTES_MAX: u32 = 1024;
 
 /// The request ID of the response to a hello.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Directions {
-    /// In a welcome: this server takes part in relays, and clients may need them.
+    /// In a welcome: this server takes part in relays.
     pub relays: bool,
+    /// In a welcome: this connection is beyond the limit on clients, and serves no keys.
+    pub is_full: bool,
     /// In a refusal: this port of the same host serves clients.
     pub client_port: Option<u16>,
     /// With `client_port`: the [`fingerprint`] of the server that refuses. Ports may be forwarded,
@@ -44,9 +49,10 @@ pub fn fingerprint(welcome: &Welcome) -> u32 {
 }
 
 impl From<Directions> for u64 {
-    fn from(Directions { relays, client_port, fingerprint }: Directions) -> u64 {
+    fn from(Directions { relays, is_full, client_port, fingerprint }: Directions) -> u64 {
         let port = u64::from(client_port.unwrap_or(0));
-        (u64::from(fingerprint) << 32) | (u64::from(relays) * RELAY_HELLO) | port
+        let flags = (u64::from(relays) * RELAY_HELLO) | (u64::from(is_full) * FULL);
+        (u64::from(fingerprint) << 32) | flags | port
     }
 }
 
@@ -55,6 +61,7 @@ impl From<u64> for Directions {
         let client_port = Some(bits as u16).filter(|port| *port != 0);
         Directions {
             relays: bits & RELAY_HELLO != 0,
+            is_full: bits & FULL != 0,
             client_port,
             fingerprint: (bits >> 32) as u32,
         }
@@ -111,7 +118,8 @@ mod tests {
         check(&relayed, &[7, 3, 9, 0, 10, 0, 0, 1, 80, 1]);
         for (bits, directions) in [
             (0x1_0000, Directions { relays: true, ..Directions::default() }),
-            (0x7_0000_094b, Directions { relays: false, client_port: Some(2379), fingerprint: 7 }),
+            (0x4_0000, Directions { is_full: true, ..Directions::default() }),
+            (0x7_0000_094b, Directions { client_port: Some(2379), fingerprint: 7, ..0.into() }),
         ] {
             assert_eq!(u64::from(directions), bits);
             assert_eq!(Directions::from(bits), directions);

@@ -30,6 +30,8 @@ pub(super) enum ProblemKind {
     Disconnected,
     Behind,
     OtherCluster,
+    ConnectionLimit,
+    ClockSkew,
     Slow(Cause),
 }
 
@@ -56,6 +58,8 @@ impl ProblemKind {
             ProblemKind::Disconnected => "disconnected",
             ProblemKind::Behind => "behind",
             ProblemKind::OtherCluster => "other_cluster",
+            ProblemKind::ConnectionLimit => "connection_limit",
+            ProblemKind::ClockSkew => "clock_skew",
             ProblemKind::Slow(cause) => cause.name(),
         }
     }
@@ -89,7 +93,25 @@ pub(super) fn warnings(servers: &[ServerDetails]) -> Vec<Problem> {
         kind: ProblemKind::Slow(cause),
         message,
     };
-    other_cluster(servers).into_iter().chain(findings(servers).into_iter().map(warning)).collect()
+    let mut warnings = Vec::from_iter(other_cluster(servers));
+    warnings.extend(findings(servers).into_iter().map(warning));
+    warnings.extend(servers.iter().filter_map(connection_limit));
+    warnings.extend(clock_skew(servers));
+    warnings
+}
+
+fn connection_limit(server: &ServerDetails) -> Option<Problem> {
+    let text = "has reached its limit of client connections";
+    let is_full = server.details()?.is_at_connection_limit;
+    is_full.then(|| Problem::of(server.name(), ProblemKind::ConnectionLimit, text))
+}
+
+/// Both ends of a link report its skew, so this names the server that differs from most others.
+fn clock_skew(servers: &[ServerDetails]) -> Option<Problem> {
+    let skews = servers.iter().filter_map(|it| Some((it.name(), &it.details()?.skewed_clocks)));
+    let (server, others) = skews.filter(|it| !it.1.is_empty()).max_by_key(|it| it.1.len())?;
+    let text = format!("has a clock that differs from that of {}", others.join(", "));
+    Some(Problem::of(server, ProblemKind::ClockSkew, &text))
 }
 
 /// The other cluster may be a harmless copy, and only an operator knows which one is obsolete.
@@ -106,11 +128,11 @@ fn other_cluster(servers: &[ServerDetails]) -> Option<Problem> {
 
 /// The problems of a cluster in which no server that responded claims to lead.
 pub(super) fn without_leader(status: &ClusterStatus) -> Vec<Problem> {
-    let (responding, all) = (status.reports().count(), status.servers.len());
-    let message = format!("no leader, {responding} of {all} servers reachable");
-    let unreachable = status.servers.iter().filter_map(|server| {
-        let name = server.endpoint.id.as_ref().unwrap_or(&server.endpoint.address);
-        Some(Problem::unreachable(name, server.report.as_ref().err()?))
+    let servers = status.distinct_servers();
+    let responding = servers.iter().filter(|server| server.report.is_ok()).count();
+    let message = format!("no leader, {responding} of {} servers reachable", servers.len());
+    let unreachable = servers.iter().filter_map(|server| {
+        Some(Problem::unreachable(&server.endpoint.to_string(), server.report.as_ref().err()?))
     });
     [Problem::of_cluster(ProblemKind::NoLeader, message)].into_iter().chain(unreachable).collect()
 }

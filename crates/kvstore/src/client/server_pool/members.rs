@@ -9,6 +9,7 @@
 //! unreachable for this client.
 
 use super::addresses::{Addresses, Occupant};
+use super::paths::leave_relays;
 use super::{ConnectionState, Server, ServerIndex, ServerPool, State, current_runtime};
 use crate::client::diagnose::{self, STATUS_TIMEOUT};
 use crate::client::endpoint::Endpoint;
@@ -22,6 +23,9 @@ use tokio::time::Instant;
 /// of a change within 5 seconds.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(3);
 
+/// How often a client that uses a relay tries to connect directly.
+const DIRECT_INTERVAL: Duration = Duration::from_secs(10);
+
 /// How recent a member list is: the commit index, then the last index, of the server that sent it.
 /// A server's list includes every change up to its commit index.
 pub(super) type ListVersion = (u64, u64);
@@ -33,10 +37,10 @@ impl State {
         self.refreshers.entry(current_runtime()).or_insert_with(|| {
             let pool = Arc::downgrade(pool);
             let refreshing = async move {
-                loop {
-                    tokio::time::sleep(REFRESH_INTERVAL).await;
-                    refresh_members(&pool).await;
-                }
+                tokio::join!(
+                    every(REFRESH_INTERVAL, || refresh_members(&pool)),
+                    every(DIRECT_INTERVAL, || leave_relays(&pool))
+                );
             };
             tokio::spawn(refreshing).abort_handle()
         });
@@ -139,6 +143,13 @@ impl ServerPool {
         drop(state);
         self.changed.notify_waiters();
         is_current
+    }
+}
+
+async fn every<Work: Future<Output = ()>>(pause: Duration, work: impl Fn() -> Work) {
+    loop {
+        tokio::time::sleep(pause).await;
+        work().await;
     }
 }
 

@@ -15,7 +15,6 @@ pub(super) use members::refresh_members;
 use super::cause::Cause;
 use super::connect::{ConnectError, Expected};
 use super::connection::Connection;
-use super::connection_task;
 use super::endpoint::Endpoint;
 use super::login::login_timeout;
 use super::options::{Redirect, RetryLimit, Settings};
@@ -348,10 +347,7 @@ impl ServerPool {
                 }
                 state.identify(index, Endpoint { id: Some(link.welcome.node.clone()), address });
                 if let Some(server) = state.servers.get_mut(&index) {
-                    server.failures = 0;
-                    server.relays_at.clone_from(&link.path.relays_at);
-                    *server.connection_in(runtime) =
-                        ConnectionState::Live(connection_task::start(link));
+                    server.set_connected(runtime, link);
                 }
             }
             Err(error) => state.failed(index, runtime, error),

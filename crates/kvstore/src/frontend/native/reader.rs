@@ -68,7 +68,7 @@ impl Native {
             tokio::select! {
                 // Whatever the error, the client is gone and cannot be told.
                 _ = native.read_requests(&client, input, slot.refusal().map(|it| &**it)) => {}
-                () = slot.evicted(), if slot.refusal().is_some() => {}
+                () = slot.evicted(), if slot.is_evictable() => {}
                 () = native.handle.auth_ended(), if needs_auth => {}
             }
             client.socket.close();

@@ -1,15 +1,17 @@
 //! The tokens that a server issues for a password.
 //!
-//! A token is 32 random bytes in hex, a dot, and its expiry in milliseconds since 1970. The store
-//! keeps only a hash of that text, so every member can verify a token, and neither a log nor a
-//! backup reveals one. With a signing key, a shared token is a [JWT](super::jwt_signer) instead.
+//! A token is `RANDOM-LIFETIME.EXPIRY`: 32 random bytes in hex, its lifetime in milliseconds, and
+//! its expiry in milliseconds since 1970. The expiry counts only if a server does not know the
+//! token's [age](super::ages). The store keeps only a hash of that text, so every member can verify
+//! a token, and neither a log nor a backup reveals one. With a signing key, a shared token is a
+//! [JWT](super::jwt_signer) instead.
 //!
 //! Tokens are random by default, because a replicated signing key would be in every backup.
 //! Repeated logins share a token, so a logout cannot end it. A login that needs a logout gets a
 //! *private* token.
 
 use std::collections::HashMap;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use super::jwt_signer::{JwtSigner, Login, expiry_ms, is_issued_jwt};
 use crate::clock::unix_time;
@@ -26,17 +28,17 @@ pub(super) const REUSE_DIVISOR: u32 = 16;
 #[derive(Clone, Debug)]
 pub(in crate::frontend) struct Token {
     pub(in crate::frontend) text: Secret,
-    /// Until when it is handed out again, since 1970.
-    reuse_until: Duration,
+    created: Instant,
+    /// For how long it is handed out again.
+    reuse_time: Duration,
 }
 
 impl Token {
     pub(in crate::frontend) fn new(lifetime: Duration) -> Result<Token, ServiceError> {
         let random = blake3::Hash::from_bytes(random_bytes()?).to_hex();
-        let now = unix_time();
-        let expiry_ms = now.saturating_add(lifetime).as_millis();
-        let reuse_until = now.saturating_add(lifetime / REUSE_DIVISOR);
-        Ok(Token { text: Secret(format!("{random}.{expiry_ms}")), reuse_until })
+        let expiry_ms = unix_time().saturating_add(lifetime).as_millis();
+        let text = Secret(format!("{random}-{}.{expiry_ms}", lifetime.as_millis()));
+        Ok(Token { text, created: Instant::now(), reuse_time: lifetime / REUSE_DIVISOR })
     }
 
     /// Like [`new`](Self::new), in the form of a JWT. Signing can take milliseconds.
@@ -46,7 +48,7 @@ impl Token {
         login: &Login,
     ) -> Result<Token, ServiceError> {
         let token = Token::new(lifetime)?;
-        let (id, _) = token.text.0.split_once('.').unwrap_or_default();
+        let (id, _) = token.text.0.split_once('-').unwrap_or_default();
         let text = signer.sign(login, id, unix_time().saturating_add(lifetime));
         let failed = || ServiceError::not_applied(ErrorKind::Internal, "cannot sign the token");
         Ok(Token { text: Secret(text.ok_or_else(failed)?), ..token })
@@ -67,7 +69,10 @@ impl IssuedTokens {
     /// The token for the password that `login` has set, unless `view` shows that it has ended.
     pub(in crate::frontend) fn reusable(&self, login: u64, view: &View) -> Option<Token> {
         let (index, token) = self.0.get(&login)?;
-        let is_usable = is_valid(*index, token, view) && unix_time() < token.reuse_until;
+        // A JWT expires by the wall clock, which may have been set forward.
+        let is_recent = token.created.elapsed() < token.reuse_time
+            && token_caller(token.text.0.as_bytes(), FeatureLevel::SUPPORTED) != Caller::INVALID;
+        let is_usable = is_recent && is_valid(*index, token, view);
         is_usable.then(|| token.clone())
     }
 
@@ -89,7 +94,14 @@ fn is_valid(index: u64, token: &Token, view: &View) -> bool {
     view.applied() < index || view.auth().user_of(&Caller::Token(token.digest())).is_ok()
 }
 
-/// The caller that presents this token, if it was not extended.
+/// The lifetime that a random token states. Those of release 0.2.0 have none.
+pub(super) fn lifetime_of(token: &[u8]) -> Option<Duration> {
+    let (_, times) =
+        str::from_utf8(token).ok().filter(|_| !is_issued_jwt(token))?.split_once('-')?;
+    times.split_once('.')?.0.parse().ok().map(Duration::from_millis)
+}
+
+/// The caller that presents this token, if its expiry is compared with the wall clock.
 ///
 /// Servers below feature level 6 issue tokens with the expiry 0. Those count as expired once no
 /// such server is left, so they last only while they are extended.

@@ -1,5 +1,6 @@
 //! The tokens with which clients of the HTTP address prove a login.
 
+mod ages;
 mod in_use;
 mod issued;
 mod jwt;
@@ -10,6 +11,7 @@ mod presented;
 #[cfg(test)]
 mod tests;
 
+pub(crate) use self::ages::Issued;
 pub(super) use self::issued::{IssuedTokens, Token, digest_of};
 pub use self::jwt_key::JwtKey;
 pub use self::jwt_signer::JwtSigner;

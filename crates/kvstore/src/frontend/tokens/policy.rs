@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use super::ages::TokenAges;
 use super::in_use::TokensInUse;
 use super::issued::REUSE_DIVISOR;
 use super::jwt::JwtVerifier;
@@ -18,6 +19,7 @@ pub(crate) struct LoginPolicy {
     pub(in crate::frontend) token_lifetime: Duration,
     pub(in crate::frontend) accepts_passwords: bool,
     pub(in crate::frontend) bcrypt_cost: u32,
+    pub(crate) ages: TokenAges,
     pub(super) in_use: Option<TokensInUse>,
     pub(super) jwt: Option<JwtVerifier>,
     pub(in crate::frontend) jwt_signer: Option<Arc<JwtSigner>>,
@@ -38,6 +40,7 @@ impl LoginPolicy {
             token_lifetime: if is_extended { ttl + ttl / (REUSE_DIVISOR - 1) } else { ttl },
             accepts_passwords: config.password_login,
             bcrypt_cost: config.bcrypt_cost,
+            ages: TokenAges::default(),
             in_use: is_extended.then(|| TokensInUse::new(ttl)),
             jwt: key.transpose()?.map(JwtVerifier::new),
             jwt_signer: signer.transpose()?.map(Arc::new),

@@ -1,13 +1,13 @@
 //! Decides which caller a presented token stands for.
 
 use super::in_use::Use;
-use super::issued::{digest_of, token_caller};
+use super::issued::{digest_of, lifetime_of, token_caller};
 use super::jwt::JwtVerifier;
 use super::jwt_signer::is_issued_jwt;
 use crate::clock::unix_time;
 use crate::frontend::Handle;
 use crate::service::{Caller, Scope, ServiceError};
-use crate::store::auth::{Password, User};
+use crate::store::auth::{Password, TokenDigest, User};
 
 impl Handle {
     /// Returns the caller that presents `token`, which is [`Caller::INVALID`] if it has expired.
@@ -22,17 +22,33 @@ impl Handle {
         {
             return Box::pin(self.jwt_caller(jwt, token)).await;
         }
-        let unextended = || token_caller(token, self.state().level);
-        let Some(in_use) = &policy.in_use else { return Ok(unextended()) };
         let digest = digest_of(token);
-        Ok(match in_use.extend(digest, unix_time()) {
-            Use::Recent(caller) => caller,
-            Use::None if unextended() == Caller::INVALID => Caller::INVALID,
-            Use::None | Use::LookupDue => match Box::pin(self.applied_view()).await {
-                Some(view) => in_use.look_up(digest, view.auth(), unix_time()),
-                None => Caller::Token(digest),
-            },
+        let in_use = policy.in_use.as_ref();
+        match in_use.map_or(Use::None, |it| it.extend(digest, self.now())) {
+            Use::Recent(caller) => return Ok(caller),
+            Use::None if self.has_expired(token, digest).await => return Ok(Caller::INVALID),
+            Use::None | Use::LookupDue => {}
+        }
+        let Some(in_use) = in_use else { return Ok(Caller::Token(digest)) };
+        Ok(match Box::pin(self.applied_view()).await {
+            Some(view) => in_use.look_up(digest, view.auth(), self.now()),
+            None => Caller::Token(digest),
         })
+    }
+
+    /// Whether a token that was not extended is older than its lifetime.
+    async fn has_expired(&self, token: &[u8], digest: TokenDigest) -> bool {
+        let is_past_expiry = || token_caller(token, self.state().level) == Caller::INVALID;
+        let Some(lifetime) = lifetime_of(token) else { return is_past_expiry() };
+        let issued = || self.login_policy().ages.of(digest);
+        if issued().is_none() && is_past_expiry() && self.state().has_leader {
+            // A member whose clock is behind may have issued it a moment ago. If this server cannot
+            // catch up, the wall clock decides.
+            let read = self.read_auth(Caller::Server, Scope::Root, self.election_timeout());
+            let _ = Box::pin(read).await;
+        }
+        let is_valid = issued().and_then(|issued| issued.is_within(lifetime, self.now()));
+        is_valid.map_or_else(is_past_expiry, |is_valid| !is_valid)
     }
 
     /// Whether `token` is a JWT of another issuer, which cannot be checked without a leader.

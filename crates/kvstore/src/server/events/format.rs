@@ -6,6 +6,7 @@
 use std::time::Duration;
 
 use crate::clock;
+use crate::escape::is_unprintable;
 use crate::event::field::Field;
 use crate::event::record::Record;
 
@@ -50,15 +51,10 @@ impl Record {
     }
 }
 
-/// Whether a character can end a line, control a terminal, or reorder the displayed text.
-fn is_control(character: char) -> bool {
-    character.is_control() || matches!(character, '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
-}
-
 pub(super) fn escape_controls(text: &str) -> String {
     let mut escaped = String::with_capacity(text.len());
     for character in text.chars() {
-        match is_control(character) {
+        match is_unprintable(character) {
             true => escaped.extend(character.escape_default()),
             false => escaped.push(character),
         }
@@ -83,7 +79,7 @@ pub(super) fn json_string(text: &str) -> String {
     for character in text.chars() {
         match character {
             '"' | '\\' => json.extend(['\\', character]),
-            _ if is_control(character) => json += &format!("\\u{:04x}", u32::from(character)),
+            _ if is_unprintable(character) => json += &format!("\\u{:04x}", u32::from(character)),
             _ => json.push(character),
         }
     }

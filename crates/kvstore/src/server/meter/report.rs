@@ -102,7 +102,7 @@ impl Meter {
         let members = configuration.members().map(|member| MemberMetrics {
             id: member.id,
             number: member_number(configuration, member),
-            is_connected: peers.is_connected_to(member),
+            is_connected: peers.is_active(member),
         });
         RaftMetrics {
             number: member_number(configuration, local.me),

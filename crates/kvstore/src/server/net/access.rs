@@ -53,13 +53,6 @@ pub(super) fn needs_auth(
     link == Link::Tls && !is_local && !settings.serves_anyone
 }
 
-/// Whether other members may refuse a client that this server serves.
-pub(super) fn clients_need_relays(local: &LocalMember) -> bool {
-    let Settings { config, serves_anyone, .. } = &*local.settings;
-    let lacks_client_ca = config.tls.as_ref().is_some_and(|tls| tls.client_ca.is_none());
-    !config.node.clients_at_addr || lacks_client_ca && !serves_anyone && !is_auth_enabled(local)
-}
-
 pub(super) fn is_auth_enabled(local: &LocalMember) -> bool {
     local.store().is_some_and(|store| store.auth().is_enabled())
 }

@@ -2,7 +2,7 @@
 //! clients there are, and however many connections say nothing at all, a server of the cluster gets
 //! in. A connection without a handshake is closed when its place is needed: the oldest of the
 //! address that has most of them. An idle HTTP connection is closed when a client needs its place.
-//! If there is none, the client gets a place in the [reserve](super::reserve).
+//! If there is none, the client gets a place in a [reserve](super::reserve).
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, VecDeque};
@@ -16,7 +16,8 @@ use tokio::sync::Notify;
 
 use super::http_connections::HttpConnections;
 use super::process_limits::{
-    ClientLimit, MEMBER_CONNECTIONS_MAX, PENDING_HANDSHAKES_MAX, UNKNOWN_SERVER_CONNECTIONS_MAX,
+    ClientLimit, MEMBER_CONNECTIONS_MAX, PENDING_HANDSHAKES_MAX, RELAYED_CONNECTIONS_MAX,
+    RESERVE_CONNECTIONS_MAX, UNKNOWN_SERVER_CONNECTIONS_MAX,
 };
 use super::reserve::Reserve;
 use crate::frontend::{ConnectionSlot, Permit, Permits};
@@ -25,7 +26,10 @@ use crate::server::events::{Logger, Record};
 /// The places that there are, and who has them.
 pub(crate) struct ConnectionLimits {
     clients: Permits,
+    /// For health checks and administration.
     reserve: Reserve,
+    /// For the clients of other members, whose writes only the leader can serve.
+    relayed: Reserve,
     /// The error for a client beyond the limit.
     refusal: Arc<str>,
     /// Where to log that the limit on clients is reached.
@@ -72,7 +76,8 @@ impl ConnectionLimits {
         let name = id.map(|id| format!("{id} has ")).unwrap_or_default();
         Self {
             clients: Permits::new(limit.clients_max),
-            reserve: Reserve::new(),
+            reserve: Reserve::new(RESERVE_CONNECTIONS_MAX),
+            relayed: Reserve::new(RELAYED_CONNECTIONS_MAX),
             refusal: (name + &limit.refusal()).into(),
             logger,
             members: Permits::new(MEMBER_CONNECTIONS_MAX),
@@ -121,14 +126,22 @@ impl ConnectionLimits {
     pub(super) async fn admit_client(&self) -> ConnectionSlot {
         match self.client_permit().await {
             Some(permit) => ConnectionSlot::permanent(permit),
-            None => self.reserve.admit(&self.refusal).await,
+            None => self.reserve.admit(Some(&self.refusal)).await,
+        }
+    }
+
+    /// A slot for a client that another member relays. All its requests are served.
+    pub(super) async fn admit_relayed(&self) -> ConnectionSlot {
+        match self.client_permit().await {
+            Some(permit) => ConnectionSlot::permanent(permit),
+            None => self.relayed.admit(None).await,
         }
     }
 
     /// A slot for an HTTP connection.
     pub(super) async fn admit_http(&self) -> ConnectionSlot {
         let Some(permit) = self.client_permit().await else {
-            return self.reserve.admit(&self.refusal).await;
+            return self.reserve.admit(Some(&self.refusal)).await;
         };
         self.evict_excess_pending();
         self.http.borrow_mut().add(permit, self.clients.taken())
@@ -173,7 +186,6 @@ fn eviction_candidate(pending: &VecDeque<Rc<PendingHandshake>>) -> Option<usize>
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::server::net::process_limits::RESERVE_CONNECTIONS_MAX;
     use std::time::Duration;
     use tokio::time::timeout;
 

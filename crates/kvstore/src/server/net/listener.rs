@@ -294,7 +294,7 @@ impl Reception {
     ) -> io::Result<()> {
         let (server, begins_relay) = (&self.server, opened.begins_relay());
         let Opened { socket, credential, remote: address, mut input, .. } = opened;
-        welcome(&server.borrow(), &socket, &accepted, version)?;
+        welcome(&server.borrow(), &socket, (version, &accepted), &slot)?;
         let (caller, certificate) = match credential {
             Credential::Client(caller) => (caller, None),
             Credential::Peer(certificate) => (Caller::Server, Some(certificate)),
@@ -309,7 +309,10 @@ impl Reception {
             }
             Accepted::Client { needs_auth } => Relayed { version, caller, address, needs_auth },
             Accepted::Relay(session) => {
-                let mut client: Relayed = relay::read(&socket, &mut input).await?;
+                let mut client: Relayed = tokio::select! {
+                    client = relay::read(&socket, &mut input) => client?,
+                    () = slot.evicted() => return Ok(()),
+                };
                 if !peer::relay::is_trusted(server, &session, certificate.as_ref()).await {
                     return Ok(());
                 }
@@ -362,8 +365,12 @@ async fn admit(
     limits: &ConnectionLimits,
     accepted: &Accepted,
 ) -> Result<ConnectionSlot, Refused> {
-    let (Accepted::Peer(peer) | Accepted::Snapshots(peer)) = accepted else {
-        return Ok(limits.admit_client().await);
+    let peer = match accepted {
+        Accepted::Relay(peer) if server.borrow().local.is_member(peer.member) => {
+            return Ok(limits.admit_relayed().await);
+        }
+        Accepted::Client { .. } | Accepted::Relay(_) => return Ok(limits.admit_client().await),
+        Accepted::Peer(peer) | Accepted::Snapshots(peer) => peer,
     };
     let is_member = server.borrow().local.is_listed(peer.member.id);
     let kind = if is_member { ServerKind::Member } else { ServerKind::UnknownServer };
@@ -465,7 +472,6 @@ fn identify(server: &SharedServer, opened: &Opened) -> Result<(u16, Accepted), R
         let text = "this server is shutting down";
         return Err(Refused::new(RefusedReason::ShuttingDown, text));
     }
-    let level = level_of_version(version);
     let accepted = match role {
         Role::Client(claim) => {
             let needs_auth = check_access(&server, opened)?;
@@ -473,15 +479,15 @@ fn identify(server: &SharedServer, opened: &Opened) -> Result<(u16, Accepted), R
             Accepted::Client { needs_auth }
         }
         Role::Peer(hello) if opened.begins_relay() => {
-            Accepted::Relay(server.check_hello(&hello, level)?)
+            Accepted::Relay(server.check_hello(&hello, version)?)
         }
         Role::Peer(hello) => {
-            let mut session = server.check_hello(&hello, level)?;
+            let mut session = server.check_hello(&hello, version)?;
             session.is_duplex = opened.first.as_ref().is_ok_and(|it| it.request_id == DUPLEX_HELLO);
             Accepted::Peer(session)
         }
         Role::Snapshots(hello) => {
-            let session = server.check_hello(&hello, level)?;
+            let session = server.check_hello(&hello, version)?;
             server.peers.check_snapshot_connections()?;
             Accepted::Snapshots(session)
         }
@@ -492,19 +498,18 @@ fn identify(server: &SharedServer, opened: &Opened) -> Result<(u16, Accepted), R
 fn welcome(
     server: &Server,
     socket: &BufferedSocket,
-    accepted: &Accepted,
-    version: u16,
+    (version, accepted): (u16, &Accepted),
+    slot: &ConnectionSlot,
 ) -> io::Result<()> {
     let local = server.local.identity();
     let to_peer = || server.peers.known.welcome_to_peer(&local, version);
     let (welcome, relays) = match accepted {
-        Accepted::Client { .. } => {
-            (local.welcome(version), access::clients_need_relays(&server.local))
-        }
+        Accepted::Client { .. } => (local.welcome(version), true),
         Accepted::Peer(_) | Accepted::Snapshots(_) => (to_peer(), false),
         Accepted::Relay(_) => (to_peer(), true),
     };
-    respond(socket, Directions { relays, ..Directions::default() }, &welcome)
+    let is_full = slot.refusal().is_some();
+    respond(socket, Directions { relays, is_full, ..Directions::default() }, &welcome)
 }
 
 /// Whether a client means the cluster of this server.

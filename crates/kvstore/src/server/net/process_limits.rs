@@ -9,6 +9,9 @@ use crate::memory_limit;
 /// Connections beyond the limit on clients, which serve only health checks and administration.
 pub(super) const RESERVE_CONNECTIONS_MAX: u32 = 64;
 
+/// Connections beyond the limit on clients that other members relay.
+pub(super) const RELAYED_CONNECTIONS_MAX: u32 = 64;
+
 /// Connections beyond the clients' that have not said what they are.
 pub(super) const PENDING_HANDSHAKES_MAX: u32 = 32;
 
@@ -20,6 +23,7 @@ pub(super) const UNKNOWN_SERVER_CONNECTIONS_MAX: u32 = 64;
 
 /// All of these, beside the clients' own.
 const OTHER_CONNECTIONS_MAX: u32 = RESERVE_CONNECTIONS_MAX
+    + RELAYED_CONNECTIONS_MAX
     + PENDING_HANDSHAKES_MAX
     + MEMBER_CONNECTIONS_MAX
     + UNKNOWN_SERVER_CONNECTIONS_MAX;

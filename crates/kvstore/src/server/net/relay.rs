@@ -1,6 +1,6 @@
 //! Relays a client's connection to another member, over the peer port of that member.
 //!
-//! A client may reach only one server, as when each serves its clients on a loopback address. The
+//! A client may reach only one server, as through a forwarded port, or the leader may be full. The
 //! binary protocol still needs the leader for writes, and each member for its status. Forwarding
 //! each request would need a second path for all of them, whereas a relay only copies bytes. The
 //! other member trusts what the relay says about the client, as it does for a forwarded request.
@@ -53,6 +53,11 @@ pub(super) async fn serve(
 ) -> io::Result<()> {
     let refuse = |text: String| send(&socket, &Refused::new(RefusedReason::Other(0), text));
     let Relay { to, login } = read(&socket, &mut input).await?;
+    let unreachable = || refuse(format!("{} cannot relay to {to}", server.borrow().local.me.id));
+    // After a crash, every client requests a relay to that member. The login would cost far more.
+    let Some(listed) = peer::relay::destination(&server.borrow(), &to) else {
+        return unreachable();
+    };
     if let Some(Login { timeout_ms, user, password }) = login {
         match handle.log_in((&user, password), wait_for(timeout_ms)).await {
             Ok(caller) => client.caller = caller.unwrap_or(client.caller),
@@ -63,8 +68,8 @@ pub(super) async fn serve(
             Err(error) => return refuse(format!("cannot log in: {}", error.message)),
         }
     }
-    let Some((member, member_input)) = peer::relay::dial(server, &to).await else {
-        return refuse(format!("{} cannot relay to {to}", server.borrow().local.me.id));
+    let Some((member, member_input)) = peer::relay::dial(server, &listed).await else {
+        return unreachable();
     };
     send(&member, &client)?;
     copy_both_ways([(&socket, input), (&member, member_input)]).await

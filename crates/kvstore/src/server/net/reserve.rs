@@ -1,5 +1,6 @@
-//! The connections beyond the limit on clients. They keep a full server open to health checks and
-//! administration. The front ends close one as soon as it requests anything else.
+//! Connections beyond the limit on clients. One reserve keeps a full server open to health checks
+//! and administration, and another to the clients that other members relay. They are separate so
+//! that the second kind, which stays connected, cannot displace the first.
 
 use std::cell::RefCell;
 use std::collections::VecDeque;
@@ -8,7 +9,6 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
 
-use super::process_limits::RESERVE_CONNECTIONS_MAX;
 use crate::frontend::{ConnectionSlot, Permits, SlotMonitor};
 
 /// How long a connection is safe from eviction. Without this time, a burst of refused clients would
@@ -26,16 +26,17 @@ pub(super) struct Reserve {
 }
 
 impl Reserve {
-    pub(super) fn new() -> Reserve {
-        Reserve { permits: Permits::new(RESERVE_CONNECTIONS_MAX), admitted: RefCell::default() }
+    pub(super) fn new(count_max: u32) -> Reserve {
+        Reserve { permits: Permits::new(count_max), admitted: RefCell::default() }
     }
 
     /// Returns a slot. If none is free, it closes the oldest connection, even a busy one.
-    pub(super) async fn admit(&self, refusal: &Arc<str>) -> ConnectionSlot {
+    /// With a `refusal`, the slot serves only health checks and administration.
+    pub(super) async fn admit(&self, refusal: Option<&Arc<str>>) -> ConnectionSlot {
         loop {
             self.admitted.borrow_mut().retain(|(_, monitor)| monitor.is_open());
             if let Some(permit) = self.permits.try_acquire() {
-                let (slot, monitor) = ConnectionSlot::in_reserve(permit, Arc::clone(refusal));
+                let (slot, monitor) = ConnectionSlot::in_reserve(permit, refusal.cloned());
                 self.admitted.borrow_mut().push_back((Instant::now(), monitor));
                 return slot;
             }

@@ -27,6 +27,7 @@ use crate::service::{ForwardMessage, SendError};
 use crate::wire::digest::{self, DigestMessage};
 use crate::wire::frame::FrameError;
 use crate::wire::peer;
+use crate::wire::ping::{self, Ping};
 use crate::wire::repair::{self, RepairMessage};
 use crate::wire::server_report::{self, ReportMessage};
 
@@ -333,6 +334,10 @@ impl PeerConnections {
         message: DigestMessage,
     ) -> bool {
         self.send_now(to, |out, recipient| digest::encode(out, recipient, message))
+    }
+
+    pub(super) fn send_ping(&self, to: Member, ping: Ping) {
+        self.send_now(to, |out, _| ping::encode(out, ping));
     }
 
     fn send_now(

@@ -23,11 +23,11 @@ use crate::server::local::{LocalMember, Phase};
 use crate::server::state::{Server, SharedServer};
 use crate::server::taken_id::check_id_is_free;
 use crate::server::warnings::PeerWarning;
-use crate::store::FeatureLevel;
 use crate::transport::buffered_socket::{BufferedSocket, Reading};
 use crate::wire::frame::{self, FRAME_BYTES_MAX, Kind};
 use crate::wire::handshake::{PeerHello, Refused, RefusedReason};
 use crate::wire::peer::{self, PeerMessage, Recipient};
+use crate::wire::ping;
 use crate::wire::{DecodeError, digest, repair, server_report};
 
 /// Reads the messages of a server that has connected, until it hangs up. If it led, it may have
@@ -129,6 +129,10 @@ async fn read_each(
                 let (to, message) = server_report::decode(&frame).map_err(unreadable)?;
                 let handle = |it: &mut Server, from| it.on_report_message(from, message);
                 accept_addressed(server, connection, to, handle).await
+            } else if frame.kind == ping::PING {
+                let ping = ping::decode(&frame).map_err(unreadable)?;
+                server.borrow_mut().on_ping(connection, ping);
+                true
             } else if frame.kind == repair::REPAIR {
                 let (to, message) = repair::decode(&frame).map_err(unreadable)?;
                 let mut sender = None;
@@ -336,14 +340,14 @@ impl Server {
     pub(crate) fn check_hello(
         &mut self,
         hello: &PeerHello,
-        level: FeatureLevel,
+        version: u16,
     ) -> Result<PeerSession, Refused> {
         let Some((local, epochs)) = self.local.identity_and_epochs() else {
             let text = "this server has stopped";
             return Err(Refused::new(RefusedReason::ShuttingDown, text));
         };
         let session = local.check_hello(epochs, hello);
-        let error = match session.and_then(|session| local.check_level(session, level)) {
+        let error = match session.and_then(|session| local.check_version(session, version)) {
             Ok(session) => return Ok(session),
             Err(error) => error,
         };

@@ -47,6 +47,7 @@ mod other_program;
 pub(super) mod outbound;
 mod overview;
 mod own_address;
+pub(super) mod ping;
 pub(super) mod reachability;
 pub(super) mod rehearsal;
 pub(super) mod relay;

@@ -9,6 +9,7 @@ use raft::bootstrap::BootstrapStatus;
 use tokio::time::Instant;
 
 use super::credential::PeerCredential;
+use super::ping::Pings;
 use crate::peer_identity::PeerSession;
 use crate::transport::buffered_socket::BufferedSocket;
 use crate::wire::frame;
@@ -30,6 +31,7 @@ pub(super) struct OpenConnection {
     pub(super) last_bulk: Cell<Option<Instant>>,
     /// The other side sends its Raft messages on it.
     pub(super) is_receiving: Cell<bool>,
+    pub(super) pings: Pings,
     is_to_flush: Cell<bool>,
 }
 
@@ -48,6 +50,7 @@ impl OpenConnection {
             new_bytes,
             last_bulk,
             is_receiving,
+            pings: Pings::default(),
             is_to_flush,
         })
     }

@@ -4,6 +4,7 @@ use std::rc::Rc;
 
 use bytes::BytesMut;
 use raft::bootstrap::ServerAddr;
+use raft::node::Member;
 
 use super::PeerCredential;
 use super::authorize::Permission;
@@ -14,18 +15,19 @@ use crate::server::state::{Server, SharedServer};
 use crate::transport::buffered_socket::BufferedSocket;
 use crate::wire::peer::Recipient;
 
-/// Connects to the member `id`. Returns the socket, and the bytes that were read from it already.
+/// The address of the member `id`, if this server has dialed it and it responds.
+pub(in crate::server) fn destination(server: &Server, id: &str) -> Option<ServerAddr> {
+    let is_meant = |member: Member| member.id.as_str() == id && server.peers.is_active(member);
+    let (member, address) = server.local.members()?.addresses().find(|it| is_meant(it.0))?;
+    Some(ServerAddr { id: member.id, address: address.to_owned() })
+}
+
+/// Connects to a member. Returns the socket, and the bytes that were read from it already.
 pub(in crate::server) async fn dial(
     server: &SharedServer,
-    id: &str,
+    to: &ServerAddr,
 ) -> Option<(Rc<BufferedSocket>, BytesMut)> {
-    let to = {
-        let server = server.borrow();
-        let (member, address) =
-            server.local.members()?.addresses().find(|(member, _)| member.id.as_str() == id)?;
-        ServerAddr { id: member.id, address: address.to_owned() }
-    };
-    let link = connect(server, Some(&to), &to.address, Purpose::Relay).await.ok()?;
+    let link = connect(server, Some(to), &to.address, Purpose::Relay).await.ok()?;
     Some((link.socket, link.input))
 }
 

@@ -53,17 +53,10 @@ impl Server {
     }
 
     /// Says that the server has no place for another client.
-    fn connection_problem(&self) -> Option<String> {
+    pub(crate) fn connection_problem(&self) -> Option<String> {
         let clients = self.meter.clients.as_ref().filter(|it| it.taken() >= it.count_max())?;
-        let effect = match self.local.as_leader() {
-            // Clients of the binary protocol send their writes to the leader themselves.
-            Some(_) => {
-                "new clients may be refused, and so may the writes of `kvctl` through any member. \
-                 `kvctl leader transfer` lets those continue"
-            }
-            None => "new clients may be refused",
-        };
-        Some(format!("all {} client connections are in use, so {effect}", clients.count_max()))
+        let count = clients.count_max();
+        Some(format!("all {count} client connections are in use, so new clients may be refused"))
     }
 
     /// What keeps this server from doing all that it is there for.

@@ -70,7 +70,7 @@ impl Observation {
                 PeerWarning::TimingMismatch => is_connected(),
                 PeerWarning::RolledBack => !is_connected(),
                 PeerWarning::Unverified => peers.connections.is_one_way(about),
-                PeerWarning::Implausible => false,
+                PeerWarning::Implausible | PeerWarning::ClockSkew => false,
             }
     }
 }
@@ -88,6 +88,8 @@ pub(super) enum PeerWarning {
     Unverified,
     /// What answers at its address says that it is a start that cannot be.
     Implausible,
+    /// Its wall clock differs from that of this server. Every ping shows that again.
+    ClockSkew,
 }
 
 impl PeerWarning {
@@ -104,6 +106,8 @@ impl PeerWarning {
             // Warning `peer-implausible`: The process at a peer's address reports an impossible
             // boot number.
             PeerWarning::Implausible => "peer-implausible",
+            // Warning `clock-skew`: A peer's clock differs by more than a second.
+            PeerWarning::ClockSkew => "clock-skew",
         }
     }
 }

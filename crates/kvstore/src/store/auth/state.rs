@@ -250,6 +250,18 @@ impl Auth {
         true
     }
 
+    /// The tokens that only one of the two states has, and whether that is `later`.
+    #[cfg(feature = "server")]
+    pub(crate) fn token_changes(&self, later: &Auth) -> impl Iterator<Item = (TokenDigest, bool)> {
+        use imbl::ordmap::DiffItem;
+
+        self.tokens.diff(&later.tokens).filter_map(|change| match change {
+            DiffItem::Add(digest, _) => Some((*digest, true)),
+            DiffItem::Remove(digest, _) => Some((*digest, false)),
+            DiffItem::Update { .. } => None,
+        })
+    }
+
     /// Ends all tokens.
     pub(in crate::store) fn drop_tokens(&mut self) {
         let names: BTreeSet<Arc<str>> =

@@ -85,6 +85,7 @@ pub(super) fn add(golden: &mut Golden) {
 #[test]
 fn released_protocol_versions_keep_their_feature_levels() {
     assert_eq!(level_of_version(7), FeatureLevel(5));
+    assert_eq!(level_of_version(8), FeatureLevel(6));
     assert_eq!(level_of_version(crate::wire::PROTOCOL_VERSION_MAX), FeatureLevel::SUPPORTED);
 }
 

@@ -2,10 +2,10 @@
 //! changes its place, or a new one comes before others, both ends of a test go on understanding
 //! each other, since both were built from the same sources; old programs hear garbage.
 //!
-//! `released.txt` has a line for each message, command and snapshot of protocol version 7 and
-//! feature levels 0 to 5. A checksum freezes it. `ADD_BYTES=1 cargo test --workspace --lib golden`
-//! writes all other examples to `unreleased.txt`. They need a later protocol version or feature
-//! level, and move to `released.txt` when that is released.
+//! `released.txt` has a line for each message, command and snapshot of protocol versions 7 and 8
+//! and feature levels 0 to 6. A checksum freezes it. `ADD_BYTES=1 cargo test --workspace --lib
+//! golden` writes all other examples to `unreleased.txt`. They need a later protocol version or
+//! feature level, and move to `released.txt` when that is released.
 
 mod auth;
 mod certificates;
@@ -18,6 +18,7 @@ mod handshakes;
 mod history;
 mod nested;
 mod peers;
+mod ping;
 mod repair;
 mod requests;
 mod responses;
@@ -31,7 +32,7 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 /// The CRC-32 of `released.txt`. Only a release changes it.
-const RELEASED_CHECKSUM: u32 = 0xdc56_eea0;
+const RELEASED_CHECKSUM: u32 = 0x01a5_9efa;
 
 /// Examples of an enum with their names, one for each variant. A new variant, or a new field of
 /// one, does not compile before it stands here.
@@ -138,6 +139,7 @@ fn every_message_has_the_bytes_that_were_released() {
     server_reports::add(&mut golden);
     repair::add(&mut golden);
     digest::add(&mut golden);
+    ping::add(&mut golden);
     usage::add(&mut golden);
     clients::add(&mut golden);
     feed::add(&mut golden);
