@@ -145,7 +145,7 @@ fn a_key_or_value_over_the_limit_is_refused_with_the_limit() {
     let long_value = vec![b'v'; 1536 * 1024 + 1];
     let run = cluster.kvctl_with_input(&["set", "k", "-"], &long_value).expect_code(6);
     assert!(run.stderr.contains("1572864"), "{}", run.stderr);
-    let run = cluster.kvctl(&["set", "k", "@/dev/zero"]).expect_code(1);
+    let run = cluster.kvctl(&["set", "k", "--file", "/dev/zero"]).expect_code(1);
     assert!(run.stderr.contains("/dev/zero: the value is too large"), "{}", run.stderr);
     cluster.kvctl(&["get", "k"]).expect_code(4);
 

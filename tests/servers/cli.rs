@@ -176,7 +176,7 @@ fn bytes_come_back_as_they_went_in() {
     assert_eq!(found["value"], Value::Null);
     let file = cluster.directory().join("value");
     std::fs::write(&file, b"from a file\n").unwrap();
-    cluster.kvctl(&["set", "file", &format!("@{}", file.display())]).expect_code(0);
+    cluster.kvctl(&["set", "file", "--file", file.to_str().unwrap()]).expect_code(0);
     assert_eq!(cluster.kvctl(&["get", "file", "-o", "value"]).stdout, "from a file\n");
     let raw = OsStr::from_bytes(b"\xff\x80");
     let kvctl = |arguments: &[&OsStr]| {

@@ -176,6 +176,7 @@ fn the_line_that_repeats_a_write_of_unknown_outcome_works_as_printed() {
         ("kvctl -e AT --timeout 300ms set k '-h db1'", "-h db1"),
         ("kvctl -e AT --timeout 300ms set k \"it's \\$HOME\" --if-absent", "it's $HOME"),
         ("printf 'from a\\npipe\\n' | kvctl -e AT --timeout 300ms set k -", "from a\npipe\n"),
+        ("printf piped | kvctl -e AT --timeout 300ms set k --file /dev/stdin", "piped"),
         ("printf @daily | kvctl -e AT --timeout 300ms set k -", "@daily"),
         ("printf 'set k \"two words\"' | kvctl -e AT --timeout 300ms shell", "two words"),
     ] {
@@ -194,23 +195,20 @@ fn the_line_that_repeats_a_write_of_unknown_outcome_works_as_printed() {
 }
 
 #[test]
-fn a_value_that_begins_with_an_at_sign_can_be_stored_as_the_message_says() {
+fn no_single_word_in_the_place_of_a_value_reads_a_file() {
     let cluster = Cluster::started(KVCTL, 1);
-    let address = cluster.server("s1").address().to_string();
-    let shell = Shell::new();
-    let elsewhere = TempDir::new().unwrap();
-    for value in ["@daily", "@every 5m", "@it's $HOME"] {
-        let words = ["-e", &address, "set", "-o", "text", "k", value, "--if-absent"];
-        let told = run(clean_command(KVCTL), &words, b"").expect_code(1).stderr;
-        let line = printed(&told, "to store it literally, run:  ");
-        shell.run(&line, elsewhere.path()).expect_code(0);
-        shell.run(&line, elsewhere.path()).expect_code(5);
-        assert_eq!(cluster.kvctl(&["get", "k"]).stdout, format!("{value}\n"), "{line}");
-        let told = cluster.kvctl(&["cas", "k", value, value]).expect_code(1).stderr;
-        let line = printed(&told, "to store it literally, run:  ");
-        shell.run(&line, cluster.directory()).expect_code(0);
-        cluster.kvctl(&["del", "k"]).expect_code(0);
+    cluster.sh("printf secret > file; kvctl set k old").expect_code(0);
+    for write in ["set k VALUE", "cas k old VALUE", "txn --text 'set k VALUE'"] {
+        let refused = |value| cluster.sh(&format!("kvctl {}", write.replace("VALUE", value)));
+        for value in ["@file", "@missing"] {
+            refused(value).expect_text(2, "--file").expect_text(2, "--literal");
+        }
+        for value in ["--file", "--file=file"] {
+            refused(value).expect_code(2);
+        }
     }
+    cluster.sh("echo 'set k @file' | kvctl shell").expect_text(2, "--file");
+    assert_eq!(cluster.kvctl(&["get", "k"]).stdout, "old\n");
 }
 
 #[test]
@@ -227,7 +225,7 @@ fn a_value_after_the_separator_or_of_a_put_reads_no_file() {
         assert_eq!(stored(&format!("echo '{write} @daily' | kvctl -q shell")), "@daily", "{write}");
         assert_eq!(stored(&format!("kvctl -q {write} -")), "input\n", "{write}");
         for line in [format!("kvctl {write} @file"), format!("kvctl txn --text '{write} @file'")] {
-            cluster.sh(&line).expect_text(2, "could be text or the name of a file");
+            cluster.sh(&line).expect_text(2, "starts with @");
         }
     }
     assert_eq!(stored("kvctl -q cas -- k old @daily"), "@daily");
@@ -235,10 +233,15 @@ fn a_value_after_the_separator_or_of_a_put_reads_no_file() {
         assert_eq!(stored(&format!("kvctl -q set --literal -- k {value}")), value);
         assert_eq!(stored(&format!("kvctl -q cas k old {value} --literal")), value);
     }
-    for write in ["set k @file", "set k @file --", "cas k old @file", "txn --text 'set k @file'"] {
+    for write in [
+        "set k --file file",
+        "put --file -- k file",
+        "cas k old file --file",
+        "txn --text 'set k --file file'",
+    ] {
         assert_eq!(stored(&format!("kvctl -q {write}")), "secret", "{write}");
     }
-    let dashed = cluster.sh("kvctl -q set -5 @file && kvctl get -5 -o value");
+    let dashed = cluster.sh("kvctl -q set -5 --file file && kvctl get -5 -o value");
     assert_eq!(dashed.expect_code(0).stdout, "secret");
     let hint = cluster.sh("kvctl set -x @file").expect_code(2).stderr;
     assert!(!hint.contains("-- -x @file"), "{hint}");
@@ -371,7 +374,8 @@ fn a_failed_command_before_a_pipe_does_not_erase_a_value() {
         cluster.sh(&line).expect_text(2, "standard input is empty");
     }
     assert_eq!(cluster.sh("kvctl get a").stdout, "1\n");
-    let emptied = cluster.sh("true | kvctl -q set a @/dev/stdin && kvctl get a").expect_code(0);
+    let emptied =
+        cluster.sh("true | kvctl -q set a --file /dev/stdin && kvctl get a").expect_code(0);
     assert_eq!(emptied.stdout, "\n");
 }
 

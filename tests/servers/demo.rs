@@ -254,7 +254,7 @@ fn at_the_prompt_hints_name_what_works_there() {
         ("ttl a", "then run lease show ID"),
         ("lock x", "in another terminal: kvctl -e 127."),
         ("kvctl get a", "omit this word: get KEY"),
-        ("set a @daily", "run:  set -- a @daily"),
+        ("set a @daily", "add --literal"),
         ("help set", "  set leader me --if-absent"),
         (".status x", "list the commands: .help"),
         (".cut s1 | s9", "use one of: s1 s2 s3 leader"),

@@ -102,7 +102,7 @@ fn values_are_quoted_as_in_a_shell_or_come_from_files() {
         ("'two\n“lines”'", "two\n“lines”"),
         ("'else'", "else"),
         ("-- --count", "--count"),
-        ("@'my file'", "content"),
+        ("--file 'my file'", "content"),
         ("@daily --literal", "@daily"),
     ] {
         let run = txn(&cluster, &["-q"], format!("set k {typed}\nget k")).expect_code(0);

@@ -2,7 +2,9 @@
 //! and disks that hang or fill up. Most of these tests need root or a tool.
 
 mod bursts;
+mod clocks;
 mod daemon;
+mod file_systems;
 mod full_disk;
 mod host_names;
 mod interrupted_repair;
@@ -24,6 +26,8 @@ fn main() -> std::process::ExitCode {
         system_calls::trials(),
         takeover::trials(),
         unmounted::trials(),
+        clocks::trials(),
+        file_systems::trials(),
     ];
     verify::trials::run(suites.into_iter().flatten().collect())
 }

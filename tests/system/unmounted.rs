@@ -97,6 +97,11 @@ fn starts_otherwise() {
         cluster.server("s1").events().wait_for_event("leader", LIMIT);
         cluster.kill_all();
     }
+    // The data is on the file system above the mount point again.
+    let mounts =
+        "mkdir -p var below; mount -t tmpfs none var; mkdir var/s1; mount --bind below var/s1";
+    prepare(&cluster, "/dev/vdb @/var ext4 defaults", mounts);
+    cluster.background("./isolated serve --id s1 --data var/s1").wait_for_text("leader");
     // Data that exists is used, whatever the table says.
     cluster.sh("rmdir s1 && mv source s1").expect_code(0);
     prepare(&cluster, "/dev/vdb @/s1 ext4 defaults", "");

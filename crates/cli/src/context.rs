@@ -332,7 +332,7 @@ impl CommandContext {
         if self.verbosity == Verbosity::Quiet && self.format == Format::Text {
             return Ok(());
         }
-        Ok(output::print(done, self.format, &mut io::stderr().lock())?)
+        Ok(output::print(done, self.format, &mut output::stderr())?)
     }
 
     /// Says something beside the data, on stderr.
@@ -340,7 +340,7 @@ impl CommandContext {
         let is_shown = self.console.as_ref().is_none_or(|console| console.shows_note(text));
         if is_shown && self.verbosity != Verbosity::Quiet {
             // If stderr is gone, the user cannot be told.
-            let _ = writeln!(anstream::stderr(), "kvctl: {}", self.invocation.typed(text));
+            let _ = writeln!(output::stderr(), "kvctl: {}", self.invocation.typed(text));
         }
     }
 
@@ -349,8 +349,8 @@ impl CommandContext {
     pub(crate) fn notice(&self, text: &str, json: &Value) {
         // If stderr is gone, the user cannot be told.
         let _ = match self.format.is_json() {
-            true => writeln!(anstream::stderr(), "{json}"),
-            false => writeln!(anstream::stderr(), "kvctl: {text}"),
+            true => writeln!(output::stderr(), "{json}"),
+            false => writeln!(output::stderr(), "kvctl: {text}"),
         };
     }
 
@@ -394,7 +394,7 @@ pub(crate) fn can_ask() -> bool {
 /// Asks a question that must be answered with yes for the command to go on; otherwise it ends with
 /// what has not happened. While it waits for the answer other things are heard, such as Ctrl-C.
 pub(crate) async fn ask(question: &str, otherwise: &str) -> Result<(), Failure> {
-    let mut stderr = anstream::stderr();
+    let mut stderr = output::stderr();
     write!(stderr, "{question} [y/N] ")?;
     stderr.flush()?;
     // A terminal has something to read once a line is whole.

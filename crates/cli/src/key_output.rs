@@ -41,7 +41,7 @@ pub(crate) async fn print(
                 None => context.page(selection, list).await?,
                 Some(search) => collect_matches(context, selection, list, search).await?,
             };
-            let mut out = BufWriter::new(io::stdout());
+            let mut out = BufWriter::new(output::stdout());
             output::print(&KeyPage { page: &page, shown }, format, &mut out)?;
             // The document has the cursor in a field.
             page.cursor.filter(|_| format == Format::Table)
@@ -100,7 +100,7 @@ async fn print_as_they_arrive(
 ) -> Result<Option<Cursor>, Failure> {
     let start = Instant::now();
     let mut stream = context.stream(selection, list).await?;
-    let mut out = BufWriter::new(io::stdout());
+    let mut out = BufWriter::new(output::stdout());
     while let Some(entry) = next_match(&mut stream, search).await? {
         print_line(&mut out, format, &entry, shown)?;
     }

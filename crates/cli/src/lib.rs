@@ -55,6 +55,7 @@ mod output;
 mod password;
 mod pipeline;
 mod platform;
+mod protective_variables;
 mod quote;
 mod quoting_mistakes;
 mod requests;
@@ -76,7 +77,6 @@ use std::io::Write;
 use std::process::ExitCode;
 
 use clap::ValueEnum;
-use clap_complete::CompleteEnv;
 
 use args::{AuthArgs, AuthCommand, Cli, Command, Global, variables};
 use commands::TypedCommand;
@@ -100,7 +100,7 @@ pub fn main() -> ExitCode {
     if let Some(flags) = etcd::flags_of(&words) {
         return exit_code(etcd::run(flags), Format::Text, &Invocation::default());
     }
-    CompleteEnv::with_factory(completion::command).complete();
+    completion::complete_if_requested();
     let cli = match args::parse(words) {
         Ok(cli) => cli,
         Err(error) => return ended_by_arguments(&error),
@@ -172,12 +172,13 @@ async fn until_interrupted(global: &Global, command: Command) -> Result<(), Fail
 
 /// Tells a failure on stderr.
 fn report(failure: &Failure, format: Format) {
-    let mut stderr = anstream::stderr().lock();
     // If stderr is gone, the user cannot be told.
     let _ = if format.is_json() {
-        writeln!(stderr, "{}", failure.json())
+        writeln!(output::stderr(), "{}", failure.json())
     } else {
-        writeln!(stderr, "\x1b[1;31mkvctl:\x1b[0m {failure}")
+        let text = failure.to_string();
+        let text = output::harmless(text.as_bytes());
+        writeln!(anstream::stderr(), "\x1b[1;31mkvctl:\x1b[0m {text}")
     };
 }
 

@@ -5,19 +5,21 @@ use std::ffi::OsStr;
 use std::fmt::Write as _;
 use std::os::unix::ffi::OsStrExt;
 
+use kvstore::escape::is_unprintable;
+
 /// The word as it can be typed into any shell.
 pub(crate) fn quoted(word: impl AsRef<OsStr>) -> String {
     let mut quoted = String::new();
     for chunk in word.as_ref().as_bytes().utf8_chunks() {
         let mut rest = chunk.valid();
-        while let Some(first) = rest.chars().next() {
-            let is_other = |c: char| is_harmful(c) != is_harmful(first);
-            let (piece, behind) = rest.split_at(rest.find(is_other).unwrap_or(rest.len()));
-            rest = behind;
-            match is_harmful(first) {
-                true => quoted.push_str(&printed(piece.as_bytes())),
-                false => quoted.push_str(&text(piece)),
+        while !rest.is_empty() {
+            let (plain, after) = rest.split_at(plain_length(rest));
+            let (harmful, after) = after.split_at(harmful_length(after));
+            quoted.push_str(&text(plain));
+            if !harmful.is_empty() {
+                quoted.push_str(&printed(harmful.as_bytes()));
             }
+            rest = after;
         }
         if !chunk.invalid().is_empty() {
             quoted.push_str(&printed(chunk.invalid()));
@@ -31,10 +33,18 @@ pub(crate) fn quoted_at_prompt(word: &str) -> String {
     if word.is_empty() { "''".to_owned() } else { text(word) }
 }
 
-/// Whether a terminal would take it for a command. A new line is harmless, and the output of
-/// `printf` loses one at its end.
-fn is_harmful(character: char) -> bool {
-    character.is_control() && character != '\n'
+/// The length of the start that can be shown as it is. Line feeds at the very end belong to it,
+/// because a shell removes them from the output of `printf`.
+fn plain_length(text: &str) -> usize {
+    text.trim_end_matches('\n').find(is_unprintable).unwrap_or(text.len())
+}
+
+/// The length of the start that `printf` must write. A line feed takes the next character along.
+fn harmful_length(text: &str) -> usize {
+    let mut previous = None;
+    let is_after = |it: char| previous.replace(it) != Some('\n') && !is_unprintable(it);
+    let body = text.trim_end_matches('\n');
+    body.find(is_after).unwrap_or(body.len())
 }
 
 fn text(text: &str) -> String {
@@ -69,6 +79,7 @@ mod tests {
         assert_eq!(quoted("it's"), r"'it'\''s'");
         assert_eq!(quoted("$HOME"), "'$HOME'");
         assert_eq!(quoted(""), "''");
+        assert_eq!(quoted("a\nbc"), r#"a"$(printf '\012\142')"c"#);
         assert_eq!(quoted(OsStr::from_bytes(b"a'\xff")), r#"'a'\'''"$(printf '\377')""#);
         assert_eq!(quoted_at_prompt("a\tb"), "'a\tb'");
     }
@@ -76,12 +87,13 @@ mod tests {
     #[test]
     fn a_shell_reads_every_word_back_as_it_was() {
         let all: Vec<u8> = (1..=255).collect();
-        let words: [&[u8]; 9] = [
+        let words: [&[u8]; 10] = [
             &all,
             b"",
             b"-n",
             b"\n",
             b"ends in a line\n",
+            b"\na\n\nb\x1b\n\n",
             b"\x1b[31m red \x1b[0m",
             b"a\xff\n",
             "é \u{85} [a-z]* ~ !! # \\".as_bytes(),

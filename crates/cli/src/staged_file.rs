@@ -35,7 +35,7 @@ impl StagedFile {
 
     /// Renames the file, and fails if its path exists.
     pub(crate) fn create(self) -> io::Result<()> {
-        self.file.persist_noclobber(&self.path)?;
+        wal::rename_new(self.file.path(), &self.path)?;
         File::open(directory_of(&self.path))?.sync_all()
     }
 

@@ -171,7 +171,7 @@ fn a_backup_that_was_down_too_long_records_a_gap_and_old_files_expire() {
     let fill = |cluster: &Cluster| {
         let seen = cluster.server("s1").events().lines().len();
         eventually("snapshots", LIMIT, || {
-            cluster.sh("kvctl set large @value && kvctl import lines --yes").expect_code(0);
+            cluster.sh("kvctl set large --file value && kvctl import lines --yes").expect_code(0);
             let lines = cluster.server("s1").events().lines().split_off(seen);
             (lines.iter().filter(|it| it.contains("\"event\":\"snapshot\"")).count() > 2)
                 .then_some(())

@@ -121,9 +121,9 @@ fn a_namespace_returns_to_the_moment_before_it_was_marked() {
     write(&cluster, "marked", b"k8s\0\x1a\x0d\x0a\x0bTerminating");
     let fill = import(&cluster, "keys", (0..12).map(|it| format!("/registry/secrets/shop/{it}")));
     let script = format!(
-        "kvctl set /registry/namespaces/shop @active; {fill}
-        kvctl set /registry/namespaces/shop @marked; kvctl set /registry/pods/other/shop 1
-        kvctl del --prefix /registry/secrets/ --yes; kvctl set /registry/namespaces/shop @marked
+        "kvctl set /registry/namespaces/shop --file active; {fill}
+        kvctl set /registry/namespaces/shop --file marked; kvctl set /registry/pods/other/shop 1
+        kvctl del --prefix /registry/secrets/ --yes; kvctl set /registry/namespaces/shop --file marked
         kvctl del /registry/namespaces/shop"
     );
     change(&cluster, &archive, &script);
@@ -143,7 +143,7 @@ fn a_namespace_returns_to_the_moment_before_it_was_marked() {
     cluster.sh("kvctl get /registry/namespaces/shop | grep -a Active").expect_code(0);
 
     // The mark now precedes the base at which the replay starts.
-    let marked = change(&cluster, &archive, "kvctl set /registry/namespaces/shop @marked");
+    let marked = change(&cluster, &archive, "kvctl set /registry/namespaces/shop --file marked");
     archive.command(&cluster, "run", "--new-base").expect_code(0);
     change(&cluster, &archive, "kvctl del --prefix /registry/ --yes");
     let line = format!("kvctl history --namespace shop --rev {} --from archive", marked + 1);

@@ -133,7 +133,7 @@ fn an_upload_may_take_longer_than_a_server_may_be_silent() {
         let random = RandomState::new();
         let words = (0..900_000 / 8).flat_map(|it| random.hash_one(it).to_le_bytes());
         write(&cluster, "value", Vec::from_iter(words));
-        revision = set(&cluster, "@value");
+        revision = set(&cluster, "--file value");
     }
     bucket.set_fault(&cluster, Fault::SlowLink);
     let backup = archive.run(&cluster, "--interval 1s");

@@ -251,7 +251,7 @@ fn an_error_names_the_flag_and_the_alternative() {
         machine.etcd(&format!("{line} --print-config")).expect_text(code, words);
     }
     machine.etcd("--name").expect_text(2, "--name requires a value");
-    assert!(machine.etcd("--version").expect_code(0).stdout.starts_with("etcd Version: 3.7.4\n"));
+    assert!(machine.etcd("--version").expect_code(0).stdout.starts_with("etcd Version: 3.7.5\n"));
     assert!(machine.etcd("-h").expect_code(0).stdout.contains("--initial-cluster-token"));
     machine.kvctl("serve --id s1 --initial-cluster x").expect_text(2, "kvctl etcd FLAGS");
 }
@@ -272,11 +272,16 @@ fn the_log_moves_to_its_own_directory_and_is_never_replaced_by_an_empty_one() {
     machine.etcd(&format!("{flags} --wal-dir=b")).expect_text(1, "move it there");
     fs::rename(machine.path().join("a"), machine.path().join("b")).unwrap();
     machine.etcd(&format!("{flags} --wal-dir=a")).expect_text(1, "its disk is mounted");
-    machine.etcd(&flags).expect_code(1);
+    machine.etcd(&flags).expect_text(1, "its disk is mounted");
     machine.etcd(&format!("{flags} --wal-dir=b --data-dir=empty")).expect_text(1, "has no member");
     write_with("--wal-dir=b");
     write_with("");
-    machine.kvctl("wal verify --data s1.etcd").expect_code(0);
+    fs::remove_dir_all(machine.path().join("s1.etcd/member/wal")).unwrap();
+    fs::rename(machine.path().join("b"), machine.path().join("s1.etcd/member/wal")).unwrap();
+    write_with("");
+    fs::rename(machine.path().join("s1.etcd"), machine.path().join("moved")).unwrap();
+    write_with("--data-dir=moved");
+    machine.kvctl("wal verify --data moved").expect_code(0);
 }
 
 #[test]
@@ -338,9 +343,7 @@ fn a_copy_never_uses_the_log_of_the_original_but_a_moved_directory_does() {
 
     fs::rename(machine.path().join("s1.etcd"), machine.path().join("moved")).unwrap();
     // The copy cannot find the original now, and is told from it by its age.
-    if fs::metadata(machine.path()).unwrap().created().is_ok() {
-        kvctl_with("--data-dir=linked", "del key");
-    }
+    kvctl_with("--data-dir=linked", "del key");
     let logs = || fs::read_dir(machine.path().join("wal")).unwrap().count();
     let before = logs();
     kvctl_with("--data-dir=moved", "get key");

@@ -17,3 +17,4 @@ mod peer_port;
 mod peer_urls;
 mod snapshot;
 mod standby;
+mod starting;

@@ -107,7 +107,7 @@ fn a_relayed_client_has_the_permissions_of_its_login_and_survives_its_leader() {
     // This is more than the buffers of a relay hold.
     let large = "0123456789".repeat(100_000);
     fs::write(cluster.machine.path().join("large"), &large).unwrap();
-    cluster.kvctl(follower, "--user root:one set large @large").expect_code(0);
+    cluster.kvctl(follower, "--user root:one set large --file large").expect_code(0);
     cluster.kvctl(follower, "--user root:one get large").expect_output(&large);
 
     drop(cluster.members.remove(leader));

@@ -4,7 +4,7 @@
 //! Tests that need root or a tool that is not there are shown as ignored, with the reason.
 
 mod diagnosis;
-mod leases;
+pub(crate) mod leases;
 mod slow_disks;
 
 use std::process::{Child, Command, Stdio};

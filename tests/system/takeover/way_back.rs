@@ -95,3 +95,27 @@ pub(super) fn as_printed() {
         assert_eq!(site.expect(member, &Value::Null, "last")["revision"], last["revision"]);
     }
 }
+
+/// Patroni rejects a member whose term is lower than one that it has seen with the same cluster ID.
+pub(super) fn term_after_restore() {
+    let site = Site::new(1);
+    let ([peer, client], mut etcd) = (site.addresses[0], site.start_etcd());
+    site.put(0, "value");
+    site.sh(&format!("etcdctl --endpoints {client} snapshot save saved.db")).expect_code(0);
+    for _ in 0..3 {
+        end(&mut etcd[0], Signal::TERM);
+        etcd = site.start_etcd();
+    }
+    let before = site.put(0, "later");
+    end(&mut etcd[0], Signal::TERM);
+    let restore = format!(
+        "rm -r m0 && etcdctl snapshot restore saved.db --data-dir m0 --name m0 \
+         --initial-cluster m0=http://{peer} --initial-advertise-peer-urls http://{peer}"
+    );
+    site.sh(&restore).expect_code(0);
+    let _server = site.start("kvctl etcd", 0);
+    let after = site.expect(0, &Value::Null, "value");
+    let term = |header: &Value| header["raft_term"].as_str().unwrap().parse::<u64>().unwrap();
+    assert_eq!(after["cluster_id"], before["cluster_id"]);
+    assert!(term(&after) > term(&before), "{after} follows {before}");
+}

@@ -10,7 +10,7 @@ use clap::{Arg, ArgAction, Command};
 
 use super::credentials::{before_colon, without_passwords};
 use super::other_stores;
-use super::values::ValueSource;
+use super::values::name_after_at;
 use crate::output::visible;
 use crate::quote::quoted;
 
@@ -203,7 +203,7 @@ impl<'c> CommandLine<'c> {
 
     /// Whether the last operand is text even if it starts with `@`. A script can then pass a value
     /// without sending one of its files.
-    pub(super) fn reads_no_file(&self) -> bool {
+    pub(super) fn allows_at_sign(&self) -> bool {
         let mut from_separator = self.words.iter().skip_while(|(role, _)| *role != Role::Separator);
         self.is_put || from_separator.nth(1).is_some()
     }
@@ -448,12 +448,14 @@ impl<'c> CommandLine<'c> {
     }
 
     /// `: ` and the line as it is typed if the word at `at` is an operand; nothing if there would
-    /// be more of them than the command takes, or if `--` would turn a later `@FILE` into text.
+    /// be more of them than the command takes, or if `--` would make a later `@NAME` valid.
     fn with_operand(&self, at: usize) -> String {
         let operands = self.command.get_positionals().count();
-        let mut later = self.words().skip(at + 1).map(|word| ValueSource::from(word.clone()));
+        let mut later = self.words().skip(at + 1);
         let words = match self.operands().len() < operands {
-            true if later.any(|it| !matches!(it, ValueSource::Inline(_))) => return String::new(),
+            true if later.any(|it| it == "-" || name_after_at(it.as_bytes()).is_some()) => {
+                return String::new();
+            }
             true => self.separated(at),
             // It takes the place of the only one.
             false if operands == 1 => {

@@ -81,7 +81,7 @@ pub(crate) struct GetArgs {
 Examples:
   kvctl set d 8
   kvctl set motto 'easy to understand'
-  kvctl set logo @logo.png              # read the value from a file
+  kvctl set logo --file logo.png        # read the value from a file
   date | kvctl set now -                # read the value from standard input
   kvctl set --literal -- \"$k\" \"$v\"      # in a script: any key and any value
   kvctl set job -- @daily               # a value that starts with @ or -
@@ -94,21 +94,26 @@ If a condition is not met, nothing is written and the command exits with code 5.
 of the write is unknown, the command prints a request ID and exits with code 8. Retry with
 --request and that ID; the write is applied at most once.
 
-After --, and with the spelling `put`, no file is read: a value that starts with @ is stored as
-typed, or refused if it names a file. With --literal, any value is stored as typed.
+A value that starts with @ is refused, because it is often meant as a file. After --, and with the
+spelling `put`, it is refused only if it names a file. With --literal, any value is stored as typed.
 
 Empty standard input is an error, so that a failed command before a pipe erases no value. To
-accept it, use @/dev/stdin in place of -, with `set` and without --.")]
+accept it, use --file /dev/stdin in place of -.")]
 pub(crate) struct SetArgs {
     /// Key to write
     #[arg(value_parser = values::raw(), add = Completes::Keys)]
     pub(crate) key: Bytes,
-    /// Value to store; - reads it from standard input, and @FILE from a file unless it follows --
-    #[arg(allow_negative_numbers = true, value_name = "VALUE|-|@FILE")]
+    /// Value to store; - reads it from standard input
+    #[arg(allow_negative_numbers = true, value_parser = values::unless_at(|_| true))]
     pub(crate) value: ValueSource,
     /// Store the value as typed, even if it is - or starts with @
     #[arg(long)]
     pub(crate) literal: bool,
+    // The path is the operand. If it were the value of this option, the single word `--file=PATH`
+    // in a script's variable would read a file.
+    /// Take the value as the path of a file, and store its content
+    #[arg(long, conflicts_with = "literal")]
+    pub(crate) file: bool,
     /// Write only if the key does not exist
     #[arg(long, group = "condition")]
     pub(crate) if_absent: bool,
@@ -177,12 +182,18 @@ pub(crate) struct CasArgs {
     /// Expected current value
     #[arg(value_parser = values::raw(), allow_negative_numbers = true)]
     pub(crate) old: Bytes,
-    /// New value; - reads it from standard input, and @FILE from a file unless it follows --
-    #[arg(allow_negative_numbers = true, value_name = "NEW|-|@FILE")]
+    /// New value; - reads it from standard input
+    #[arg(allow_negative_numbers = true, value_name = "NEW")]
+    #[arg(value_parser = values::unless_at(|_| true))]
     pub(crate) value: ValueSource,
     /// Store the value as typed, even if it is - or starts with @
     #[arg(long)]
     pub(crate) literal: bool,
+    // The path is the operand. If it were the value of this option, the single word `--file=PATH`
+    // in a script's variable would read a file.
+    /// Take the value as the path of a file, and store its content
+    #[arg(long, conflicts_with = "literal")]
+    pub(crate) file: bool,
     #[command(flatten)]
     pub(crate) expiry: ExpiryArgs,
     #[command(flatten)]
@@ -478,7 +489,8 @@ Examples:
   source <(kvctl completions bash)
   kvctl completions fish > ~/.config/fish/completions/kvctl.fish
 
-The script calls kvctl, so it also completes keys and server IDs.")]
+The script calls kvctl, so it also completes keys and server IDs. Bash and PowerShell get only
+the names that need no quotes.")]
 pub(crate) struct CompletionsArgs {
     /// Shell to generate the script for
     #[arg(value_name = "SHELL", value_parser = ["bash", "zsh", "fish", "elvish", "powershell"])]

@@ -66,7 +66,8 @@ pub(crate) use recovery::{
 pub(crate) use source::{ReadArchiveArgs, StorageArgs};
 pub(crate) use usage::DuArgs;
 pub(crate) use values::{
-    ValueSource, io_threads as parse_io_threads, is_ambiguous, ttl as parse_ttl,
+    FILE_OR_LITERAL, ValueSource, io_threads as parse_io_threads, is_ambiguous, name_after_at,
+    ttl as parse_ttl,
 };
 pub(crate) use wal::{DumpArgs, LogLocationArgs, RepairArgs, WalArgs, WalCommand};
 
@@ -433,8 +434,11 @@ fn matches(parser: clap::Command, line: &CommandLine<'_>) -> Result<ArgMatches, 
         "set" | "cas" if line.has_option("literal") => {
             part.mut_arg("value", |value| value.value_parser(values::literal()))
         }
-        "set" | "cas" if line.reads_no_file() => {
-            part.mut_arg("value", |value| value.value_parser(values::without_files()))
+        "set" | "cas" if line.has_option("file") => {
+            part.mut_arg("value", |value| value.value_parser(values::file()))
+        }
+        "set" | "cas" if line.allows_at_sign() => {
+            part.mut_arg("value", |value| value.value_parser(values::unless_at(is_ambiguous)))
         }
         _ => part,
     });

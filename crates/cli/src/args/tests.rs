@@ -130,7 +130,8 @@ fn a_value_can_be_a_negative_number_but_not_a_misspelt_option() {
 fn a_value_can_come_from_elsewhere() {
     for (line, expected) in [
         ("set d -", ValueSource::Stdin),
-        ("set d @file", ValueSource::File("file".into())),
+        ("set d --file path", ValueSource::File("path".into())),
+        ("set d path --file", ValueSource::File("path".into())),
         ("set d @", ValueSource::Inline("@".into())),
     ] {
         let Command::Set(args) = parse(line).unwrap().command else { panic!("not a set") };

@@ -1,8 +1,8 @@
 //! Values of arguments that need more than a string: bytes, durations, addresses, and where the
 //! value of a `set` comes from.
 
-use std::ffi::OsString;
-use std::os::unix::ffi::OsStringExt;
+use std::ffi::{OsStr, OsString};
+use std::os::unix::ffi::{OsStrExt, OsStringExt};
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
@@ -23,38 +23,48 @@ pub(crate) enum ValueSource {
     Inline(Bytes),
     /// `-`: standard input, to its end.
     Stdin,
-    /// `@FILE`: the content of a file.
+    /// `--file`: the content of a file.
     File(PathBuf),
 }
 
-/// Tells a value from `-` and `@FILE`.
+/// Tells a value from `-`.
 impl From<OsString> for ValueSource {
     fn from(text: OsString) -> ValueSource {
-        let bytes = text.into_vec();
-        match bytes.as_slice() {
-            b"-" => ValueSource::Stdin,
-            [b'@', path @ ..] if !path.is_empty() => {
-                ValueSource::File(PathBuf::from(OsString::from_vec(path.to_vec())))
-            }
-            _ => ValueSource::Inline(Bytes::from(bytes)),
+        match text == "-" {
+            true => ValueSource::Stdin,
+            false => ValueSource::Inline(text.into_vec().into()),
         }
     }
+}
+
+/// What to do about a value that starts with `@`.
+pub(crate) const FILE_OR_LITERAL: &str =
+    "to store this text, add --literal; to store a file, add --file and remove the @";
+
+/// The name after the `@` of a value. Other programs read that file, and so did kvctl 0.2.0.
+pub(crate) fn name_after_at(value: &[u8]) -> Option<&Path> {
+    let name = value.strip_prefix(b"@").filter(|name| !name.is_empty())?;
+    Some(Path::new(OsStr::from_bytes(name)))
+}
+
+/// A value that is refused if it starts with `@` and `is_refused` holds for the rest.
+pub(super) fn unless_at(
+    is_refused: fn(&Path) -> bool,
+) -> impl TypedValueParser<Value = ValueSource> {
+    OsStringValueParser::new().try_map(move |text| match name_after_at(text.as_bytes()) {
+        Some(name) if is_refused(name) => Err(format!("it starts with @; {FILE_OR_LITERAL}")),
+        _ => Ok(ValueSource::from(text)),
+    })
+}
+
+/// The path of a file that has the value.
+pub(super) fn file() -> impl TypedValueParser<Value = ValueSource> {
+    OsStringValueParser::new().map(|path| ValueSource::File(path.into()))
 }
 
 /// A value that is stored as typed.
 pub(super) fn literal() -> impl TypedValueParser<Value = ValueSource> {
     raw().map(ValueSource::Inline)
-}
-
-/// A value that is never read from a file.
-pub(super) fn without_files() -> impl TypedValueParser<Value = ValueSource> {
-    OsStringValueParser::new().try_map(|text| match ValueSource::from(text.clone()) {
-        ValueSource::File(path) if is_ambiguous(&path) => {
-            Err("it could be text or the name of a file; add --literal, or pipe the file to `-`")
-        }
-        ValueSource::File(_) => Ok(ValueSource::Inline(text.into_vec().into())),
-        other => Ok(other),
-    })
 }
 
 /// Whether `@PATH` names a file. It is then refused where it would be text, because storing the

@@ -124,7 +124,9 @@ async fn next_chunk(export: &mut Export) -> Result<Option<Vec<u8>>, Failure> {
 
 /// On another thread, so that the scan and Ctrl-C do not wait for the reader.
 pub(super) fn print(chunk: Vec<u8>) -> JoinHandle<io::Result<()>> {
-    spawn_blocking(move || io::stdout().write_all(&chunk).and_then(|()| io::stdout().flush()))
+    spawn_blocking(move || {
+        crate::output::stdout().write_all(&chunk).and_then(|()| io::stdout().flush())
+    })
 }
 
 /// The rest of the scan, in a file without a name.

@@ -66,7 +66,7 @@ pub(crate) async fn run_until(
     let is_one_write = command.request_arg().is_some();
     let mut given_up = pin!(given_up);
     let input = tokio::select! {
-        input = write::read_ahead(context, &mut command, line) => input?,
+        input = write::read_ahead(context, &mut command) => input?,
         () = &mut given_up => return Err(Failure::interrupted()),
     };
     let condition = write::condition_of(&command);

@@ -29,9 +29,9 @@ use crate::exit::Exit;
 use crate::failure::Failure;
 use crate::invocation::Invocation;
 use crate::new_cluster::DEFAULT_HTTP_ADDRESS;
-use crate::platform;
 use crate::quote::quoted;
 use crate::signals::{EarlySignals, ServerSignal, ServerSignals};
+use crate::{platform, protective_variables};
 
 /// Several elections fit into this time.
 const READY_WITHIN: Duration = Duration::from_secs(15);
@@ -73,6 +73,10 @@ pub(crate) fn run(
     if let Some(parent) = args.exit_with {
         end_with_parent(parent)?;
     }
+    let set = std::env::vars_os().filter(|(_, value)| !value.is_empty());
+    protective_variables::refuse(set.filter_map(|(name, _)| name.into_string().ok()), |table| {
+        format!("put the setting into [{table}] of the configuration file")
+    })?;
     let config = global.configuration()?;
     let id = args.id.clone();
     let data = args.data.clone().unwrap_or_else(|| config.node.data.directory(&id));

@@ -105,7 +105,10 @@ fn number(row: &Value, name: &str) -> u64 {
 
 /// The server has escaped the text already. One that has not must not control the terminal.
 fn text(row: &Value, name: &str) -> String {
-    row.get(name).and_then(Value::as_str).unwrap_or("-").replace(char::is_control, "?")
+    row.get(name)
+        .and_then(Value::as_str)
+        .unwrap_or("-")
+        .replace(kvstore::escape::is_unprintable, "?")
 }
 
 fn address(row: &Value) -> String {

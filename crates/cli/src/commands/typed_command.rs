@@ -1,5 +1,5 @@
-//! The line that asked for a command, to be typed once more: to repeat a write whose outcome is
-//! unknown, or to store a value that was taken for the name of a file.
+//! The line that asked for a command, to be typed once more to retry a write whose outcome is
+//! unknown.
 
 use std::ffi::{OsStr, OsString};
 use std::os::unix::ffi::OsStrExt;
@@ -71,12 +71,6 @@ impl TypedCommand {
         TypedCommand { words: words.collect(), ..self.clone() }
     }
 
-    /// The same command with its operands after `--`.
-    pub(super) fn with_literal_operands(&self) -> TypedCommand {
-        let operands = args::operands(&self.words).into_iter().filter_map(|at| self.words.get(at));
-        self.with_operands(&Vec::from_iter([&"--".into()].into_iter().chain(operands)))
-    }
-
     /// The same command, typed on a command line that gives it its value on standard input; `None`
     /// if the value is empty or too long for that, or no shell can write it.
     pub(super) fn with_piped(&self, value: &[u8]) -> Option<Vec<String>> {
@@ -88,7 +82,8 @@ impl TypedCommand {
         let mut words: Vec<String> = self.words.iter().map(quoted).collect();
         // The value is the last of the operands.
         let last = args::operands(&self.words).last().copied()?;
-        *words.get_mut(last)? = "-".to_owned();
+        let is_file = words.iter().take_while(|it| *it != "--").any(|it| it == "--file");
+        *words.get_mut(last)? = if is_file { "/dev/stdin" } else { "-" }.to_owned();
         Some([program].into_iter().chain(words).collect())
     }
 }

@@ -8,7 +8,6 @@ use kvstore::store::command::CommandLimits;
 use kvstore::{Deleted, RequestId, Revision, Set, Written};
 use serde_json::{Map, Value, json};
 
-use super::TypedCommand;
 use crate::args::{CasArgs, Command, DelArgs, ExpiryArgs, SetArgs, ValueSource};
 use crate::context::CommandContext;
 use crate::exit::Exit;
@@ -267,25 +266,18 @@ pub(super) fn keys_in_words(keys: u64) -> String {
 pub(super) async fn read_ahead(
     context: &CommandContext,
     command: &mut Command,
-    line: &TypedCommand,
 ) -> Result<Option<Bytes>, Failure> {
     let source = match command {
         Command::Set(args) => &mut args.value,
         Command::Cas(args) => &mut args.value,
         _ => return Ok(None),
     };
-    let (is_file, is_there_again) = match source {
+    let is_there_again = match source {
         ValueSource::Inline(_) => return Ok(None),
-        ValueSource::Stdin => (false, false),
-        ValueSource::File(path) => (true, path.is_file()),
+        ValueSource::Stdin => false,
+        ValueSource::File(path) => path.is_file(),
     };
-    let value = read_value(context, source.clone()).await.map_err(|failure| match is_file {
-        true => failure.verbatim(format!(
-            "hint: a value that starts with @ is read from a file; to store it literally, run:  {}",
-            line.with_literal_operands().typed().join(" ")
-        )),
-        false => failure,
-    })?;
+    let value = read_value(context, source.clone()).await?;
     *source = ValueSource::Inline(value.clone());
     Ok((!is_there_again).then_some(value))
 }
@@ -300,7 +292,7 @@ async fn read_value(context: &CommandContext, source: ValueSource) -> Result<Byt
         }
         ValueSource::Stdin if context.stdin() == Stdin::Taken => {
             Err(Failure::usage("cannot read `-`: the shell is using standard input")
-                .hint("use @FILE, or pipe the value to kvctl outside the shell"))
+                .hint("use --file, or pipe the value to kvctl outside the shell"))
         }
         ValueSource::Stdin => {
             if io::stdin().is_terminal() {
@@ -312,9 +304,8 @@ async fn read_value(context: &CommandContext, source: ValueSource) -> Result<Byt
             })?;
             // A command that fails before a pipe prints nothing, and must not erase the value.
             if value.is_empty() {
-                return Err(Failure::usage("standard input is empty; nothing was written").hint(
-                    "to store an empty value, pass '' in place of -, or @/dev/stdin without --",
-                ));
+                return Err(Failure::usage("standard input is empty; nothing was written")
+                    .hint("to store an empty value, pass '' in place of -, or --file /dev/stdin"));
             }
             Ok(value)
         }

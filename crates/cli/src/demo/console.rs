@@ -14,7 +14,7 @@ pub(super) struct Terminal(pub(super) Timeline);
 impl Console for Terminal {
     fn print(&self, output: &[u8]) -> io::Result<()> {
         self.0.flush();
-        let mut stdout = io::stdout().lock();
+        let mut stdout = crate::output::stdout();
         stdout.write_all(output)?;
         stdout.flush()
     }

@@ -5,7 +5,7 @@
 //! the shell waits for a line.
 
 use std::collections::VecDeque;
-use std::io::{self, Write};
+use std::io::Write;
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::thread;
 use std::time::Duration;
@@ -53,7 +53,7 @@ impl Printer {
                 let text = text.unwrap_or_default();
                 // If the output is gone, the user cannot be told.
                 let _ = match has_editor {
-                    true => io::stdout().write_all(text.as_bytes()),
+                    true => crate::output::stdout().write_all(text.as_bytes()),
                     false => anstream::stderr().write_all(text.as_bytes()),
                 };
                 shared.change(|queue| (queue.is_writing, queue.is_stalled) = (false, false));

@@ -26,6 +26,7 @@ mod help;
 mod hints;
 mod log;
 mod log_rotation;
+mod occupied;
 mod original;
 mod own_settings;
 mod policy;
@@ -140,6 +141,9 @@ fn start(flags: Settings) -> Result<(), Failure> {
     let mut warnings = Vec::new();
     let settings = read_settings(flags.clone(), &mut warnings)?;
     let level_hold = level_hold()?;
+    if !occupied::wait_for_directory(&settings)? {
+        return Ok(());
+    }
     let takeover::Outcome::Serve(takeover) = takeover::run(&settings)? else { return Ok(()) };
     let (data, failed) = (data_directory(&settings), |it| hints::directory_failure(it, &settings));
     warnings.extend(layout::finish_move(&data).map_err(failed)?);

@@ -12,12 +12,15 @@ use super::document::{Document, to_toml};
 use super::settings::Settings;
 use crate::exit::Exit;
 use crate::failure::Failure;
+use crate::protective_variables;
+
+const TLS_FLAGS: &str = "--cert-file, --peer-cert-file and the other flags for TLS";
 
 /// The settings that only flags can give, because a takeover and the data directory depend on them.
 const FLAGS_ONLY: [(&str, &str); 11] = [
     ("cluster", "--initial-cluster-token"),
     ("server", "--name, --initial-cluster and the flags for URLs"),
-    ("tls", "--cert-file, --peer-cert-file and the other flags for TLS"),
+    ("tls", TLS_FLAGS),
     ("node.data", "--data-dir"),
     ("node.cluster_exists", "--initial-cluster-state"),
     ("node.clients_at_addr", "--listen-client-urls"),
@@ -122,16 +125,14 @@ impl OwnSettings {
                 settings.insert((table, *key), OwnSetting { value, source });
             }
         }
+        protective_variables::refuse(variables.keys(), |table| match table {
+            "tls" => format!("use {TLS_FLAGS}"),
+            _ => format!("check its name against the keys of [{table}] in `kvctl help config`"),
+        })?;
         // Kubernetes sets such variables for a service named `kvctl`, so they are no error.
         for name in variables.keys() {
-            match name.strip_prefix("KVCTL_") {
-                Some(rest) if rest.starts_with("TLS_") => {
-                    warnings.push(format!("{name} is ignored; only flags configure TLS"));
-                }
-                Some(rest) if !OTHER_VARIABLES.contains(&rest) => {
-                    warnings.push(format!("{name} is not a setting of `kvctl etcd`"));
-                }
-                _ => {}
+            if name.strip_prefix("KVCTL_").is_some_and(|rest| !OTHER_VARIABLES.contains(&rest)) {
+                warnings.push(format!("{name} is not a setting of `kvctl etcd`"));
             }
         }
         Ok(OwnSettings(settings))

@@ -1,6 +1,7 @@
 //! How answers are printed. Data goes to stdout and nothing else does, so that a pipe gets exactly
 //! what was asked for; notes and errors go to stderr.
 
+mod screen;
 mod table;
 mod time;
 mod wrap;
@@ -15,6 +16,7 @@ use serde_json::Value;
 
 use crate::failure::Failure;
 
+pub(crate) use self::screen::{Screen, harmless, stderr, stdout};
 pub(crate) use self::table::{Table, described, fitted};
 pub(crate) use self::time::{utc_minute, whole_seconds};
 pub(crate) use kvstore::config::format_size as size;
@@ -75,7 +77,7 @@ pub(crate) trait Answer {
 
 /// Prints an answer on stdout.
 pub(crate) fn print_stdout(answer: &dyn Answer, format: Format) -> Result<(), Failure> {
-    Ok(print(answer, format, &mut io::stdout().lock())?)
+    Ok(print(answer, format, &mut Screen::new(io::stdout().lock()))?)
 }
 
 /// Prints an answer.

@@ -10,6 +10,7 @@ use tokio::runtime::Handle;
 use crate::args;
 use crate::completion;
 use crate::context::CommandContext;
+use crate::quote::quoted_at_prompt;
 
 /// Completes commands, keys and ids. It runs on the prompt's thread and asks the cluster over the
 /// client that the shell uses.
@@ -77,7 +78,7 @@ impl Complete for Completer {
         let candidates = self.candidates(&before, begun);
         let pairs = candidates
             .into_iter()
-            .map(|word| Pair { display: word.clone(), replacement: format!("{word} ") })
+            .map(|word| Pair { replacement: quoted_at_prompt(&word) + " ", display: word })
             .collect();
         Ok((start, pairs))
     }

@@ -67,8 +67,8 @@ impl Console {
         // If stderr is gone, the user cannot be told.
         let _ = match self.format.is_json() {
             _ if self.is_quiet => Ok(()),
-            true => writeln!(anstream::stderr(), "{}", json!({ "warning": text })),
-            false => writeln!(anstream::stderr(), "kvctl: warning: {text}"),
+            true => writeln!(output::stderr(), "{}", json!({ "warning": text })),
+            false => writeln!(output::stderr(), "kvctl: warning: {text}"),
         };
     }
 
@@ -77,8 +77,8 @@ impl Console {
         // If stderr is gone, the user cannot be told.
         let _ = match self.format.is_json() {
             _ if self.is_quiet => Ok(()),
-            true => writeln!(anstream::stderr(), "{}", json!({ "note": text })),
-            false => writeln!(anstream::stderr(), "kvctl: {text}"),
+            true => writeln!(output::stderr(), "{}", json!({ "note": text })),
+            false => writeln!(output::stderr(), "kvctl: {text}"),
         };
     }
 

@@ -93,7 +93,7 @@ impl NewSnapshot {
             NewSnapshot::Stdout(file) => Unnamed::of(file).print().await.map(|()| true),
             NewSnapshot::Named(partial, path) => {
                 let named = partial.as_file().sync_all().and_then(|()| {
-                    partial.persist_noclobber(&path)?;
+                    wal::rename_new(partial.path(), &path)?;
                     File::open(directory_of(&path))?.sync_all()
                 });
                 named.map(|()| false).map_err(|error| Failure::file("write", &path, &error))

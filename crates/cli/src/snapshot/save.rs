@@ -158,7 +158,7 @@ async fn save_for_etcd(
     let partial = tempfile::Builder::new().suffix(".part").tempfile_in(parent).map_err(failed)?;
     let saved = receive_for_etcd(context, consistency, partial.as_file(), path).await?;
     partial.as_file().sync_all().map_err(failed)?;
-    partial.persist_noclobber(path).map_err(|it| failed(it.error))?;
+    wal::rename_new(partial.path(), path).map_err(failed)?;
     File::open(parent).and_then(|directory| directory.sync_all()).map_err(failed)?;
     context.confirm(&saved.description())
 }

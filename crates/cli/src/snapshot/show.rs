@@ -27,7 +27,7 @@ pub(super) fn show(
     prefix: &[u8],
 ) -> Result<(), Failure> {
     let format = console.format;
-    let (mut out, mut rows) = (BufWriter::new(io::stdout().lock()), Vec::new());
+    let (mut out, mut rows) = (BufWriter::new(output::stdout()), Vec::new());
     let mut print = |entry: &KeyValue| match format {
         Format::Table => {
             if rows.len() == TABLE_ROWS_MAX {

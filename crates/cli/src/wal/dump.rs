@@ -23,7 +23,7 @@ pub(super) fn run(global: &Global, args: &DumpArgs) -> Result<(), Failure> {
         _ => Style::Text,
     };
     let mut printer = Printer {
-        out: BufWriter::new(io::stdout().lock()),
+        out: BufWriter::new(output::stdout()),
         style,
         range,
         segment: 0,

@@ -95,7 +95,8 @@ pub(super) fn shown(name: &str) -> String {
 
 /// The keys as `role revoke-permission` takes them.
 pub(super) fn keys_text(keys: &Keys) -> String {
-    let word = |bytes: &[u8]| quoted(OsStr::from_bytes(bytes));
+    // A line feed at the end of a key must not start a line that looks like a permission.
+    let word = |bytes: &[u8]| quoted(OsStr::from_bytes(bytes)).replace('\n', r"'$'\n''");
     match keys {
         Keys::Key(key) => word(key),
         Keys::Prefix(prefix) => format!("--prefix {}", word(prefix)),

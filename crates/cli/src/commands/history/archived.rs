@@ -106,7 +106,7 @@ fn list(
 /// Lines are printed as they are known. A table or a document waits for the last.
 struct Printer<'a> {
     console: &'a Console,
-    out: BufWriter<Stdout>,
+    out: BufWriter<crate::output::Screen<Stdout>>,
     limit: Option<u64>,
     count: u64,
     last: Option<Revision>,
@@ -122,7 +122,7 @@ struct Printer<'a> {
 impl<'a> Printer<'a> {
     fn new(console: &'a Console, args: &HistoryArgs) -> Printer<'a> {
         let (count, last, next, deletes, held, rows, objects) = Default::default();
-        let (out, limit) = (BufWriter::new(io::stdout()), args.limit);
+        let (out, limit) = (BufWriter::new(crate::output::stdout()), args.limit);
         Printer { console, out, limit, count, last, next, deletes, held, rows, objects }
     }
 

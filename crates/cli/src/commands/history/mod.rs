@@ -46,7 +46,7 @@ pub(super) async fn history(context: &CommandContext, args: HistoryArgs) -> Resu
         context
             .note("earlier changes are compacted; to read them from an archive, add --from DEST");
     }
-    let mut out = BufWriter::new(io::stdout());
+    let mut out = BufWriter::new(output::stdout());
     let (mut kept, mut count, mut last) = (Vec::new(), 0, None);
     let next = loop {
         let read = stream.next().await;

@@ -10,14 +10,15 @@ use kvstore::store::txn::TxnOperation;
 
 use super::builder::{Builder, GetOptions, LeaseOptions, Mistake};
 use super::scanner::{Scanner, WORDS_MAX, Word};
-use crate::args::is_ambiguous;
+use crate::args::{FILE_OR_LITERAL, is_ambiguous, name_after_at};
 use crate::commands::write::read_all;
 
 /// Options, each with the number of its values.
 type Options = &'static [(&'static str, usize)];
 
 pub(super) const SELECTION: Options = &[("--prefix", 1), ("--range", 2)];
-const SET: Options = &[("--literal", 0), ("--ttl", 1), ("--lease", 1), ("--keep-lease", 0)];
+const SET: Options =
+    &[("--literal", 0), ("--file", 0), ("--ttl", 1), ("--lease", 1), ("--keep-lease", 0)];
 const GET: Options = &[
     ("--prefix", 1),
     ("--range", 2),
@@ -82,46 +83,35 @@ fn set(name: &Word<'_>, mut arguments: Arguments<'_>) -> Result<TxnOperation, Mi
         ));
     };
     arguments.refuse_surplus()?;
-    let reads_no_file =
-        arguments.is_last_operand_separated || name.typed.eq_ignore_ascii_case("put");
-    let names_file = || {
-        value.typed.starts_with('@') && is_ambiguous(value.text.trim_start_matches('@').as_ref())
-    };
-    let value = match arguments.options.contains_key("--literal") {
-        true => value.into_bytes(),
-        false if !reads_no_file => read_value(value)?,
-        false if names_file() => {
-            return Err(value.mistake(
-                "could be text or the name of a file\nhint: add --literal to store the text, or \
-                 write `set` without -- to read the file",
-            ));
+    let is_data = arguments.is_last_operand_separated || name.typed.eq_ignore_ascii_case("put");
+    let value = match ["--literal", "--file"].map(|it| arguments.options.contains_key(it)) {
+        [true, true] => {
+            return Err(value.mistake("has both --literal and --file\nhint: remove one"));
         }
-        false => value.into_bytes(),
+        [true, false] => value.into_bytes(),
+        [false, true] => read_file(&value.text).map_err(|error| {
+            value.mistake(&format!("names a file that cannot be read: {error}"))
+        })?,
+        [false, false] => {
+            let after_at = name_after_at(value.text.as_bytes());
+            let names_file = |path| value.typed.starts_with('@') && is_ambiguous(path);
+            if after_at.is_some_and(|path| !is_data || names_file(path)) {
+                return Err(value.mistake(&format!("starts with @\nhint: {FILE_OR_LITERAL}")));
+            }
+            if value.text == "-" && !is_data {
+                return Err(value.mistake(
+                    "cannot read standard input in a transaction\nhint: to store a file, use \
+                     --file; to store this text, add --literal",
+                ));
+            }
+            value.into_bytes()
+        }
     };
     let text_of = |option| Some(arguments.options.get(option)?.first()?.text.clone());
     let keep_lease = arguments.options.contains_key("--keep-lease");
     let options = LeaseOptions { ttl: text_of("--ttl"), lease: text_of("--lease"), keep_lease };
     let lease = options.parse().map_err(|text| Mistake::new(name.offset, text))?;
     Ok(TxnOperation::Set { key: key.into_bytes(), value, lease })
-}
-
-/// `@FILE` and `-` mean what they mean to `kvctl set`, or are refused. A quoted `@` reads no file:
-/// a script that quotes foreign data must not send the files of its machine.
-fn read_value(word: Word<'_>) -> Result<Bytes, Mistake> {
-    let problem = match word.text.strip_prefix('@').filter(|path| !path.is_empty()) {
-        None if word.text != "-" => return Ok(word.into_bytes()),
-        None => "cannot read standard input in a transaction\nhint: use @FILE".to_owned(),
-        Some(_) if !word.typed.starts_with('@') => {
-            "is ambiguous: it could be a file or a value\nhint: to read a file, put the @ before \
-             the quote"
-                .to_owned()
-        }
-        Some(path) => match read_file(path) {
-            Ok(value) => return Ok(value),
-            Err(error) => format!("names a file that cannot be read: {error}"),
-        },
-    };
-    Err(word.mistake(&format!("{problem}\nhint: to store the text literally, add --literal")))
 }
 
 /// A repetition of the transaction reads the file again, which a pipe does not allow.

@@ -1,12 +1,15 @@
 //! What can stand where a key, a server or a topic is expected: asked of the cluster while a shell
 //! completes a command line. Completion never fails and never keeps the user waiting.
 
+mod unquoted;
+
 use std::ffi::OsStr;
 use std::time::Duration;
 
 use clap::{Arg, Command};
-use clap_complete::env::Shells;
-use clap_complete::{ArgValueCompleter, CompletionCandidate};
+use clap_complete::env::{Bash, Elvish, Fish, Powershell, Shells, Zsh};
+use clap_complete::{ArgValueCompleter, CompleteEnv, CompletionCandidate};
+use kvstore::escape::is_unprintable;
 
 use crate::args::{self, Completes};
 use crate::context::CommandContext;
@@ -14,15 +17,19 @@ use crate::exit::Exit;
 use crate::failure::Failure;
 use crate::help;
 use crate::runtime;
+use unquoted::Unquoted;
 
 /// How long completion may ask around.
 const PATIENCE: Duration = Duration::from_millis(300);
 /// The most keys that are offered.
 const KEYS_MAX: u64 = 100;
 
-/// The command line, with a completer for each argument that has one.
-pub(crate) fn command() -> Command {
-    with_completers(args::command())
+const SHELLS: Shells<'static> =
+    Shells(&[&Unquoted(Bash), &Unquoted(Powershell), &Elvish, &Fish, &Zsh]);
+
+/// Prints the candidates and exits, if a shell has started this process to get them.
+pub(crate) fn complete_if_requested() {
+    CompleteEnv::with_factory(|| with_completers(args::command())).shells(SHELLS).complete();
 }
 
 fn with_completers(command: Command) -> Command {
@@ -72,13 +79,14 @@ pub(crate) async fn keys_with_prefix(context: &CommandContext, begun: &str) -> V
         return Vec::new();
     };
     let keys = found.into_iter().filter_map(|key| String::from_utf8(key.to_vec()).ok());
-    keys.filter(|key| !key.chars().any(|c| c.is_control() || c.is_whitespace())).collect()
+    // Another user may have chosen the key, and must not be able to add an option to the line.
+    let keys = keys.filter(|key| !key.starts_with('-'));
+    keys.filter(|key| !key.contains(|it: char| is_unprintable(it) || it.is_whitespace())).collect()
 }
 
 /// The script that teaches a shell to ask `kvctl` for completions.
 pub(crate) fn script(shell: &str) -> Result<String, Failure> {
-    let shells = Shells::builtins();
-    let completer = shells
+    let completer = SHELLS
         .completer(shell)
         .ok_or_else(|| Failure::usage(format!("completion is not supported for `{shell}`")))?;
     let mut script = Vec::new();
