@@ -7,7 +7,7 @@
 INTEROP_DIR=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)
 export INTEROP_DIR
 export INTEROP_CACHE=${INTEROP_CACHE:-${XDG_CACHE_HOME:-$HOME/.cache}/kvctl-interop}
-ETCD_VERSION=3.7.4
+ETCD_VERSION=3.7.5
 
 # die MESSAGE [HINT]
 die() {

@@ -1,7 +1,7 @@
 # shellcheck shell=bash
 # Builds and runs the storage tests of Kubernetes. Source lib.sh first.
 
-APISERVER_VERSION=v0.37.2
+APISERVER_VERSION=v0.38.0
 
 # Copies k8s.io/apiserver into the current directory and makes its tests start a server process.
 copy_apiserver() {

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"crypto/ecdsa"
 	"crypto/elliptic"
 	"crypto/rand"
@@ -42,6 +43,8 @@ type controlPlane struct {
 	api
 	store     *cluster.Cluster
 	processes map[string]*process.Process
+	// endpoints is the number of members that the API server knows, or 0 for all.
+	endpoints int
 	// flags has further arguments by program name. They override the usual ones.
 	flags map[string][]string
 }
@@ -51,8 +54,9 @@ func (c *controlPlane) start(watchCache bool) error {
 	if err := c.writeCredentials(); err != nil {
 		return err
 	}
+	servers := c.store.URLs()[:cmp.Or(c.endpoints, c.store.Size())]
 	err := c.spawn("kube-apiserver", append(c.storeTLSFlags(),
-		"--etcd-servers="+strings.Join(c.store.URLs(), ","),
+		"--etcd-servers="+strings.Join(servers, ","),
 		fmt.Sprint("--watch-cache=", watchCache),
 		fmt.Sprint("--etcd-compaction-interval=", compactionInterval),
 		fmt.Sprint("--event-ttl=", eventTTL),

@@ -206,7 +206,7 @@ func (s *site) initPhases(n node, etcdFlags []string, phases ...string) error {
 	}
 	etcd := "extraArgs: [" + strings.Join(args, ", ") + "]"
 	if s.system == cluster.Kvctl {
-		etcd += ", imageRepository: " + kvctlRepository + ", imageTag: 3.7.4-0"
+		etcd += ", imageRepository: " + kvctlRepository + ", imageTag: 3.7.5-0"
 	}
 	config := fmt.Appendf(nil, nodeConfig, n.name, n.address, s.version, etcd)
 	err := os.WriteFile(s.path(n.name, "kubernetes/kubeadm.yaml"), config, 0o600)

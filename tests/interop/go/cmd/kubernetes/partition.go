@@ -32,7 +32,7 @@ func runPartitions(system cluster.System) error {
 		prepare:    func(s *suite) error { links.Attach(s.store); return nil },
 		checks:     []check{partition("a follower", 1), partition("the leader", 0)},
 	}.run(system)
-	return err
+	return errors.Join(err, runBriefPartition(system, 3), runBriefPartition(system, 1))
 }
 
 // partition isolates the member at an offset from the leader.
