@@ -3,7 +3,7 @@
 # its description in `.ci/run --list`. Each stage builds what it needs, so it can run alone.
 
 # The release from which a running cluster can be upgraded.
-RELEASE=a1da8b6b
+RELEASE=d769e262
 SEED_STAGES=(seeds-{1..5})
 BUG_STAGES=(bugs-{1..8})
 # A stage should take at most 20 minutes on two cores. It is killed after an hour.
@@ -212,6 +212,31 @@ stage_power_loss() {
     [ "$(id -u)" = 0 ] || skip "needs root"
     FAULT_SEEDS=0..100 cargo_test --test system -- power_loss::
 }
+
+# with_static_program SUITE [ARGUMENT...]: runs a test program while the packaged kvctl is mounted over
+# the program under test.
+with_static_program() {
+    local dist=$CARGO_TARGET_DIR/ci/static suite
+    [ "$(id -u)" = 0 ] || skip "needs root"
+    rm -rf "$dist"
+    KVCTL_BIN='' packaging/build --no-deb --output "$dist"
+    tar -xf "$dist"/*.tar.gz -C "$dist" --strip-components=1
+    suite=$(cargo_test --no-run --test "$1" --message-format json-render-diagnostics |
+        sed -n 's|.*"executable":"\([^"]*/'"$1"'-[^"/]*\)".*|\1|p')
+    cd tests || return
+    # shellcheck disable=SC2016 # The inner shell expands the arguments.
+    unshare --mount sh -ec 'mount --bind "$1" "$2"; shift 2; exec "$@"' sh \
+        "$dist/kvctl" "$DEBUG/kvctl-under-test" "$suite" "${@:2}"
+}
+
+# Runs the tests of real servers with the static program of the packages.
+stage_static_servers() { with_static_program servers; }
+
+# Runs the tests of TLS and permissions with the static program.
+stage_static_security() { with_static_program security; }
+
+# Runs the system tests with the static program, except those that preload a library into it.
+stage_static_system() { with_static_program system --skip clocks:: --skip wall_clock; }
 
 # back_up_to PROGRAM: runs the fault test of the backup against a server of an object store.
 back_up_to() {

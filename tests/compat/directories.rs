@@ -89,4 +89,8 @@ kept! {
     a_member_whose_fence_is_a_socket_continues "socket-fence"
     three_members_continue "cluster"
     three_members_of_a_held_level_continue "held-cluster"
+    private_tokens_and_logouts_are_read "private-tokens"
+    fenced_revocations_and_compactions_keep_their_results "fenced-commands"
+    a_cluster_with_a_recorded_start_continues "start-records"
+    the_successor_of_a_rolled_back_member_votes "successor"
 }

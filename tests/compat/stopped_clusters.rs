@@ -76,3 +76,8 @@ fn a_stopped_cluster_of_level_4_is_upgraded() {
 fn a_stopped_cluster_of_level_5_is_upgraded() {
     check("a1da8b6b", "cluster", 5, "ana\t5\nleased\t1\n");
 }
+
+#[test]
+fn a_stopped_cluster_of_level_6_is_upgraded() {
+    check("d769e262", "cluster", 6, "ana\t5\nleased\t1\n");
+}

@@ -15,6 +15,7 @@ pub mod record;
 mod record_etcd;
 mod record_features;
 mod record_files;
+mod record_level_6;
 pub mod replay;
 mod rollback;
 pub mod traffic;

@@ -9,7 +9,7 @@ use std::process::{Command, Stdio};
 use tidy::repository;
 
 /// The released commits, oldest first.
-const RELEASES: [&str; 5] = ["45441be", "2da1591", "3e2dbf6c", "56426cb5", "a1da8b6b"];
+const RELEASES: [&str; 6] = ["45441be", "2da1591", "3e2dbf6c", "56426cb5", "a1da8b6b", "d769e262"];
 
 /// Settings that make the `dev` profile of a release as cheap to build as possible. Hashes and
 /// cryptography keep their optimization if the release names them.

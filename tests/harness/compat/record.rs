@@ -18,6 +18,7 @@ use super::kept::keep;
 use super::record_etcd as etcd;
 use super::record_features as features;
 use super::record_files as files;
+use super::record_level_6 as level_6;
 use super::replay::{ReservedCluster, STEPS, in_common, kept_at, look, play};
 use crate::cluster::{Cluster, Raw, clean_command, eventually};
 use crate::rot::flip;
@@ -37,7 +38,7 @@ pub struct Sample {
 }
 
 /// Everything that a release keeps.
-pub const SAMPLES: [Sample; 33] = [
+pub const SAMPLES: [Sample; 37] = [
     Sample { name: "alone", servers: (1, 1), make: alone },
     Sample { name: "compacted", servers: (1, 1), make: compacted },
     Sample { name: "joined", servers: (3, 4), make: joined },
@@ -71,6 +72,10 @@ pub const SAMPLES: [Sample; 33] = [
     Sample { name: "socket-fence", servers: (1, 1), make: files::socket_fence },
     Sample { name: "cluster", servers: (3, 3), make: files::three_members },
     Sample { name: "held-cluster", servers: (3, 3), make: files::three_held_members },
+    Sample { name: "private-tokens", servers: (1, 1), make: level_6::private_tokens },
+    Sample { name: "fenced-commands", servers: (1, 1), make: level_6::fenced_commands },
+    Sample { name: "start-records", servers: (3, 3), make: level_6::start_records },
+    Sample { name: "successor", servers: (3, 3), make: level_6::successor },
 ];
 
 /// Keeps what a program writes in `tests/compat`, under the name of its commit: what has this name,
@@ -241,7 +246,7 @@ fn not_founded(_: &str, cluster: &mut Cluster) -> String {
     "start s1 s2 s3\nrun set after 1 -o json\nrun member list -o json\n".to_owned()
 }
 
-fn copy(from: &Path, to: &Path) {
+pub(super) fn copy(from: &Path, to: &Path) {
     let copied = std::process::Command::new("cp").arg("-a").args([from, to]).status();
     assert!(copied.is_ok_and(|it| it.success()), "{} cannot be copied", from.display());
 }

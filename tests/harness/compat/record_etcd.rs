@@ -17,10 +17,10 @@ use super::replay::{join, look, post};
 use crate::cluster::{Cluster, clean_command, run};
 use crate::http::{Gateway, LIMIT, base64};
 
-const SIDES: [&str; 2] = ["before", "after"];
-const ROOT: &str = "root:toor";
+pub(super) const SIDES: [&str; 2] = ["before", "after"];
+pub(super) const ROOT: &str = "root:toor";
 
-fn start_with_http(cluster: &mut Cluster) {
+pub(super) fn start_with_http(cluster: &mut Cluster) {
     cluster.add_http_address("s1");
     cluster.start("s1");
 }
@@ -46,7 +46,7 @@ fn read_with(token: &str, key: &str) -> String {
     format!("post {token} kv/range {}\n", json!({ "key": base64(key) }))
 }
 
-fn enable_auth(cluster: &mut Cluster) {
+pub(super) fn enable_auth(cluster: &mut Cluster) {
     ok_all(cluster, &format!("user add {ROOT}\nuser grant-role root root\nauth enable"));
     cluster.set_variable("KVCTL_USER", ROOT);
 }
