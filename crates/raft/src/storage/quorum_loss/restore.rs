@@ -79,7 +79,7 @@ pub fn check_restore_disk(disk: &dyn Disk) -> Result<(), QuorumLossError> {
         names.retain(|name| name != identity::NAME);
         names.push(RESTORE_MARKER.to_owned());
     }
-    check_restore_target(&disk.path(""), &names)
+    check_restore_target(disk.path("").trim_end_matches('/'), &names)
 }
 
 /// The identity may be an old copy, so the log and the snapshots must be empty too.
