@@ -101,6 +101,8 @@ pub fn record(program: &Path, commit: &str, only: Option<&str>) -> Result<(), St
         let steps = make(program, &mut place.cluster);
         assert!(place.cluster.servers().iter().all(|server| !server.is_running()));
         fs::remove_file(place.cluster.config()).map_err(|why| why.to_string())?;
+        // A shell line may have created this link to the program.
+        let _ = fs::remove_file(place.cluster.directory().join("kvctl"));
         let written = TempDir::with_prefix("kvctl-compat-").map_err(|why| why.to_string())?;
         keep(place.cluster.directory(), written.path());
         drop(place);

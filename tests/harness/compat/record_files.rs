@@ -19,11 +19,6 @@ const PUBLIC_KEY: &str = "age1zvkyg2lqzraa2lnjvqej32nkuu0ues2s82hzrye869xeexvn73
 const PRIVATE_KEY: &str =
     "AGE-SECRET-KEY-1GFPYYSJZGFPYYSJZGFPYYSJZGFPYYSJZGFPYYSJZGFPYYSJZGFPQ4EGAEX";
 
-/// A shell line has created this link to the program.
-fn remove_link(cluster: &Cluster) {
-    fs::remove_file(cluster.directory().join("kvctl")).expect("it is there");
-}
-
 /// Current, replaced and deleted values in the files of a checkpoint, and further ones in the log.
 pub(super) fn value_files(_: &str, cluster: &mut Cluster) -> String {
     cluster.start("s1");
@@ -95,7 +90,6 @@ fn take_over(cluster: &Cluster, fence: &str, hold: Option<u32>) -> String {
     put("app/b", "later");
     eventually("the fence", LIMIT, || cluster.server("s1").data().join(fence).metadata().ok());
     drop(server);
-    remove_link(cluster);
     let all = json!({ "key": base64("app/"), "range_end": base64("app0") });
     let first = json!({ "key": base64("app/a"), "revision": 3 });
     let after = json!({ "key": base64("after"), "value": base64("1") });
@@ -128,7 +122,6 @@ fn archive(cluster: &mut Cluster, recipient: &str, identity: &str) -> String {
         catch_up(cluster, recipient);
     }
     cluster.server_mut("s1").stop();
-    remove_link(cluster);
     let extract = |file: &str, options: &str| {
         format!(
             "run backup extract archive {file}{options}{identity} -o json\n\
