@@ -237,10 +237,12 @@ fn a_value_after_the_separator_or_of_a_put_reads_no_file() {
         "set k --file file",
         "put --file -- k file",
         "cas k old file --file",
-        "txn --text 'set k --file file'",
+        "txn --read-files --text 'set k --file file'",
     ] {
         assert_eq!(stored(&format!("kvctl -q {write}")), "secret", "{write}");
     }
+    cluster.sh("kvctl txn --text 'set k --file file'").expect_text(2, "--read-files");
+    cluster.sh("kvctl set --file k file").expect_text(2, "set KEY --file PATH");
     let dashed = cluster.sh("kvctl -q set -5 --file file && kvctl get -5 -o value");
     assert_eq!(dashed.expect_code(0).stdout, "secret");
     let hint = cluster.sh("kvctl set -x @file").expect_code(2).stderr;

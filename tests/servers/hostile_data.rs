@@ -9,7 +9,7 @@ const KVCTL: &str = env!("CARGO_BIN_EXE_kvctl-under-test");
 fn a_shell_that_does_not_quote_gets_only_plain_candidates() {
     let cluster = Cluster::started(KVCTL, 1);
     let hostile = ["t/$(id)", "t/`id`", "t/a;id", "t/a'b", "t/*", "t/a>b", "t/‘a", "t/!!"];
-    for key in hostile.into_iter().chain(["t/plain", "t/é", "--config=x"]) {
+    for key in hostile.into_iter().chain(["t/plain", "t/é", "--config=x", "@env:HOME"]) {
         cluster.kvctl(&["set", "--", key, "1"]).expect_code(0);
     }
     let candidates = |shell: &str, words: &str| {
@@ -20,6 +20,7 @@ fn a_shell_that_does_not_quote_gets_only_plain_candidates() {
     cluster.sh("touch 'f$(id)' fine").expect_code(0);
     for shell in ["bash", "powershell"] {
         assert_eq!(candidates(shell, "get t"), ["t/plain", "t/é"], "{shell}");
+        assert!(!candidates(shell, "get ''").concat().contains("@env"), "{shell}");
         assert_eq!(candidates(shell, "snapshot verify f"), ["fine"], "{shell}");
     }
     for shell in ["zsh", "fish", "elvish"] {
@@ -36,6 +37,7 @@ fn a_terminal_gets_no_control_character_and_a_pipe_the_exact_bytes() {
     assert_eq!(cluster.kvctl(&["get", "k\u{202e}"]).stdout, format!("{value}\n"));
     assert_eq!(cluster.kvctl(&["get", "k\u{202e}", "-o", "value"]).stdout, value);
     cluster.kvctl(&["snapshot", "save", "saved"]).expect_code(0);
+    std::fs::write(cluster.directory().join("read"), "get --prefix k").unwrap();
     let (address, saved) = (cluster.server("s1").address(), cluster.directory().join("saved"));
     let on_terminal = |line: &str| {
         let line = format!("-e {address} {line}");
@@ -46,6 +48,7 @@ fn a_terminal_gets_no_control_character_and_a_pipe_the_exact_bytes() {
     let lines = reads.iter().flat_map(|read| formats.map(|format| format!("{read} -o {format}")));
     let others = [
         "export",
+        &format!("txn {} -o json", cluster.directory().join("read").display()),
         "watch --prefix k --rev 2 --limit 1",
         &format!("snapshot show {}", saved.display()),
     ];
@@ -60,7 +63,9 @@ fn a_terminal_gets_no_control_character_and_a_pipe_the_exact_bytes() {
 #[test]
 fn a_name_cannot_forge_a_line() {
     let (cluster, name) = (Cluster::started(KVCTL, 1), "a\nforged");
-    let lines: [&[&str]; 18] = [
+    let lines: [&[&str]; 20] = [
+        &["set", "k", "@a\nforged"],
+        &["set", "k", "--file", name],
         &["user", "get", name],
         &["role", "get", name],
         &["user", "delete", name],

@@ -303,12 +303,12 @@ impl CommandContext {
         Ok(console.print(&text)?)
     }
 
-    /// Prints a text on stdout as it is.
+    /// Prints a text on stdout, without formatting it.
     pub(crate) fn print(&self, text: &str) -> Result<(), Failure> {
         if let Some(console) = &self.console {
             return Ok(console.print(text.as_bytes())?);
         }
-        let mut stdout = io::stdout().lock();
+        let mut stdout = output::stdout();
         stdout.write_all(text.as_bytes())?;
         Ok(stdout.flush()?)
     }

@@ -63,7 +63,8 @@ impl Failure {
 
     /// A file or a stream could not be read or written.
     pub(crate) fn file(doing: &str, path: &Path, error: &io::Error) -> Failure {
-        Failure::new(Exit::Unexpected, format!("cannot {doing} {}: {error}", path.display()))
+        let path = kvstore::escape::visible(path.as_os_str().as_encoded_bytes());
+        Failure::new(Exit::Unexpected, format!("cannot {doing} {path}: {error}"))
     }
 
     /// A failure out of an error's whole text: its first line and the lines below.

@@ -76,6 +76,8 @@ mod wal;
 use std::io::Write;
 use std::process::ExitCode;
 
+use kvstore::escape::is_unprintable;
+
 use clap::ValueEnum;
 
 use args::{AuthArgs, AuthCommand, Cli, Command, Global, variables};
@@ -184,8 +186,10 @@ fn report(failure: &Failure, format: Format) {
 
 /// Help and version are answers; everything else that the parser ends with is a wrong use.
 fn ended_by_arguments(error: &clap::Error) -> ExitCode {
-    if error.use_stderr() && format_asked_for().is_json() {
-        report(&usage_failure(error), Format::Json);
+    // The parser's colors cannot be told from escape sequences in a word that it repeats.
+    let is_harmful = |word: std::ffi::OsString| word.to_string_lossy().contains(is_unprintable);
+    if error.use_stderr() && (format_asked_for().is_json() || std::env::args_os().any(is_harmful)) {
+        report(&usage_failure(error), format_asked_for());
         return Exit::Usage.into();
     }
     // If the stream is gone, the user cannot be told.

@@ -1,25 +1,26 @@
 //! Refuses to start a server that would ignore a variable such as `KVCTL_TLS_CLIENT_CA`. The
 //! operator would believe that the server is protected.
 
+use kvstore::config::plain_tables;
+
 use crate::failure::Failure;
 
 /// The tables of the configuration that restrict or record access.
-const TABLES: [&str; 4] = ["AUDIT", "AUTH", "HTTP", "TLS"];
+const TABLES: [&str; 4] = ["audit", "auth", "http", "tls"];
 
-/// Fails for the first of these ignored variables that names a key of such a table.
+/// Fails for the first of these ignored variables that names such a table, or any existing key.
 pub(crate) fn refuse(
     ignored: impl IntoIterator<Item = impl AsRef<str>>,
     remedy: impl Fn(&str) -> String,
 ) -> Result<(), Failure> {
     for name in ignored {
         let name = name.as_ref();
-        if let Some((table, _)) = name.strip_prefix("KVCTL_").and_then(|it| it.split_once('_'))
-            && TABLES.contains(&table)
-            && !is_service_link(name)
-        {
+        let Some(rest) = name.strip_prefix("KVCTL_").map(str::to_ascii_lowercase) else { continue };
+        let (table, key) = rest.split_once('_').unwrap_or((&rest, ""));
+        let is_key = plain_tables().any(|(name, keys)| name == table && keys.contains(&key));
+        if is_key || TABLES.contains(&table) && !is_service_link(name) {
             let problem = format!("{name} is set, but this server would ignore it");
-            let remedy = remedy(&table.to_ascii_lowercase());
-            return Err(Failure::usage(problem).hint(format!("remove it, and {remedy}")));
+            return Err(Failure::usage(problem).hint(format!("remove it, and {}", remedy(table))));
         }
     }
     Ok(())

@@ -338,6 +338,11 @@ impl<'c> CommandLine<'c> {
                         -e HOST:PORT\n\nFor help: kvctl --help\n";
             return Err(Error::raw(ErrorKind::UnknownArgument, text).with_cmd(self.command));
         }
+        if self.has_file_before_key() {
+            let text = "--file must stand directly before the path, which is the last operand: \
+                        kvctl set KEY --file PATH\n";
+            return Err(Error::raw(ErrorKind::ArgumentConflict, text).with_cmd(self.command));
+        }
         if !self.asks_for_help {
             self.give_prefix_its_value();
             self.attach_dashed_values();
@@ -348,6 +353,13 @@ impl<'c> CommandLine<'c> {
             }
         }
         Ok(self.words.into_iter().map(|(_, word)| word).collect())
+    }
+
+    /// Whether the switch `--file` looks as if an operand other than the path were its value.
+    fn has_file_before_key(&self) -> bool {
+        let is_switch = |at: &usize| self.words[at - 1] == (Role::Option, "--file".into());
+        matches!(self.path[..], ["set" | "cas"])
+            && self.operands().iter().rev().skip(1).any(is_switch)
     }
 
     /// Whether `-h` stands before a word that is no command. Clients of other stores name their

@@ -213,6 +213,9 @@ pub(crate) struct TxnArgs {
     /// Give the transaction inline instead of in a file
     #[arg(long, conflicts_with = "file")]
     pub(crate) text: Option<String>,
+    /// Allow `set KEY --file PATH` in the transaction to read local files
+    #[arg(long)]
+    pub(crate) read_files: bool,
     #[command(flatten)]
     pub(crate) fences: FenceArgs,
     /// Retry a write whose outcome is unknown, using the request ID from its error message

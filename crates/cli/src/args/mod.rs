@@ -31,6 +31,7 @@ use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::{ArgMatches, Args, CommandFactory, FromArgMatches, Parser, Subcommand};
 use kvstore::RequestId;
 use kvstore::credentials::config_with_tls;
+use kvstore::escape::{is_unprintable, visible};
 
 pub(crate) use auth::{
     AccessArg, AuthArgs, AuthCommand, RoleArgs, RoleCommand, UserArgs, UserCommand,
@@ -490,6 +491,14 @@ fn explained(error: clap::Error, line: &CommandLine<'_>) -> clap::Error {
     if let Some(tip) = tip {
         error.remove(ContextKind::SuggestedArg);
         error.insert(ContextKind::Suggested, ContextValue::StyledStrs(vec![tip.into()]));
+    }
+    for kind in [ContextKind::InvalidArg, ContextKind::InvalidValue, ContextKind::InvalidSubcommand]
+    {
+        if let Some(ContextValue::String(word)) = error.get(kind)
+            && word.contains(is_unprintable)
+        {
+            error.insert(kind, ContextValue::String(visible(word.as_bytes())));
+        }
     }
     error
 }

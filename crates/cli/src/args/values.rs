@@ -37,7 +37,7 @@ impl From<OsString> for ValueSource {
     }
 }
 
-/// What to do about a value that starts with `@`.
+/// The hint for a value that starts with `@`.
 pub(crate) const FILE_OR_LITERAL: &str =
     "to store this text, add --literal; to store a file, add --file and remove the @";
 

@@ -15,7 +15,10 @@ use clap_complete::env::EnvCompleter;
 pub(super) struct Unquoted<Shell>(pub(super) Shell);
 
 fn needs_no_quotes(word: &str) -> bool {
-    word.chars().all(|it| it.is_alphanumeric() || "_-./:,=+@%~".contains(it))
+    // PowerShell expands `@NAME`, and bash `~USER`. A path keeps the `~/` that the user has typed.
+    let word = word.strip_prefix("~/").unwrap_or(word);
+    !word.starts_with(['@', '~'])
+        && word.chars().all(|it| it.is_alphanumeric() || "_-./:,=+@%~".contains(it))
 }
 
 impl<Shell: EnvCompleter> EnvCompleter for Unquoted<Shell> {

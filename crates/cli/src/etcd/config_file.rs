@@ -9,15 +9,12 @@ use std::path::Path;
 use kvstore::config::{ConfigError, closest, read_text};
 
 use super::flags::{self, Flag, Kind};
-use super::policy::{is_default, is_in_effect, is_protection};
+use super::policy::{is_default, is_in_effect, is_protection, is_typo};
 use super::settings::{Setting, Settings};
 use super::values::Value;
 use super::yaml::{self, Content, Node};
 use crate::failure::Failure;
 use crate::output::visible_short;
-
-/// A key that differs more from a flag is taken for an unrelated one.
-const TYPO_EDITS_MAX: usize = 2;
 
 /// The keys of a nested section, and the flag of each.
 type Section = &'static [(&'static str, &'static str)];
@@ -278,10 +275,7 @@ fn collect_meant(key: &str, value: &Node, meant: &mut Vec<&'static str>) {
     let key = key.to_ascii_lowercase().replace('_', "-");
     let key = key.trim_start_matches('-').trim_start_matches("etcd-");
     let resembles = |name: &&str| {
-        key.starts_with(name)
-            || key.contains('-') && name.ends_with(key)
-            || key.len().abs_diff(name.len()) <= TYPO_EDITS_MAX
-                && strsim::osa_distance(key, name) <= TYPO_EDITS_MAX
+        key.starts_with(name) || key.contains('-') && name.ends_with(key) || is_typo(key, name)
     };
     let protections = flags::all().filter(|flag| is_protection(*flag)).map(|flag| flag.name);
     let found = match flags::find(key) {

@@ -65,9 +65,27 @@ pub(super) fn effective(
     let is_ignored = |it: &&Setting| it.flag.group.treatment == Treatment::Ignored;
     let ignored = settings.iter().filter(is_ignored).map(|setting| setting.source.as_str());
     warnings.extend(listing("these settings have no effect in kvctl", ignored));
+    variables.unknown.iter().try_for_each(|name| refuse_misspelled(name, &settings))?;
     let unknown = variables.unknown.iter().map(String::as_str);
     warnings.extend(listing("these variables are not settings of etcd", unknown));
     Ok(settings)
+}
+
+/// Fails if an unknown variable was probably meant to give a protection that the settings lack.
+fn refuse_misspelled(variable: &str, settings: &Settings) -> Result<(), Failure> {
+    let key = variable.trim_start_matches("ETCD_").to_ascii_lowercase().replace('_', "-");
+    let is_missing = |flag: Flag| !settings.is_set(flag.name) && !is_in_effect(flag, settings);
+    let meant = super::flags::all().find(|it| is_protection(*it) && is_typo(&key, it.name));
+    let Some(flag) = meant.filter(|it| is_missing(*it)) else { return Ok(()) };
+    let name = flag.name.to_ascii_uppercase().replace('-', "_");
+    Err(Failure::usage(format!("{variable} is not a setting of etcd"))
+        .hint(format!("remove it, or rename it to ETCD_{name}")))
+}
+
+/// Whether `key` differs from the name of a flag by at most two edits.
+pub(super) fn is_typo(key: &str, flag: &str) -> bool {
+    const EDITS_MAX: usize = 2;
+    key.len().abs_diff(flag.len()) <= EDITS_MAX && strsim::osa_distance(key, flag) <= EDITS_MAX
 }
 
 /// Whether a server that lacks this flag may be less safe than its operator believes.

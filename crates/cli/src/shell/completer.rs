@@ -7,10 +7,10 @@ use rustyline::validate::Validator;
 use rustyline::{Context, Helper};
 use tokio::runtime::Handle;
 
+use super::words;
 use crate::args;
 use crate::completion;
 use crate::context::CommandContext;
-use crate::quote::quoted_at_prompt;
 
 /// Completes commands, keys and ids. It runs on the prompt's thread and asks the cluster over the
 /// client that the shell uses.
@@ -75,10 +75,11 @@ impl Complete for Completer {
         let start = typed.rfind(char::is_whitespace).map_or(0, |blank| blank + 1);
         let (before, begun) = typed.split_at(start);
         let before: Vec<&str> = before.split_whitespace().collect();
-        let candidates = self.candidates(&before, begun);
+        let unescaped = words::split(begun).ok().and_then(|mut it| it.words.pop());
+        let candidates = self.candidates(&before, unescaped.as_deref().unwrap_or(begun));
         let pairs = candidates
             .into_iter()
-            .map(|word| Pair { replacement: quoted_at_prompt(&word) + " ", display: word })
+            .map(|word| Pair { replacement: words::escaped(&word) + " ", display: word })
             .collect();
         Ok((start, pairs))
     }

@@ -56,6 +56,12 @@ pub(crate) fn split(line: &str) -> Result<Split, WordsError> {
     Ok(split)
 }
 
+/// The word as it must be typed. Unlike quotes, backslashes keep the common prefix of two words.
+pub(super) fn escaped(word: &str) -> String {
+    let is_special = |it: char| it.is_whitespace() || "'\"\\".contains(it);
+    word.chars().flat_map(|it| is_special(it).then_some('\\').into_iter().chain([it])).collect()
+}
+
 /// Returns the first word without its quotes, and its length with them.
 fn first_word(text: &str) -> Result<(String, usize), WordsError> {
     let (mut word, mut characters) = (String::new(), text.chars());
@@ -96,6 +102,12 @@ mod tests {
 
     fn split(line: &str) -> Vec<String> {
         words(line).unwrap().words
+    }
+
+    #[test]
+    fn only_what_would_split_a_word_is_escaped() {
+        assert_eq!(super::escaped("a/$b"), "a/$b");
+        assert_eq!(split(&super::escaped(r#"a b'"\"#)), [r#"a b'"\"#]);
     }
 
     #[test]

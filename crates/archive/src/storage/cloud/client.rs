@@ -35,7 +35,7 @@ pub(super) struct ConnectionError(String);
 #[derive(Clone)]
 pub(super) struct Client {
     pub(super) inner: reqwest::Client,
-    proxy: Arc<Proxy>,
+    pub(super) proxy: Arc<Proxy>,
     ca_variable: &'static str,
 }
 

@@ -73,6 +73,7 @@ impl Http {
     /// Stops reading the response when it is larger than any valid file.
     async fn exchange(&self, request: HttpRequest) -> Result<(Parts, Bytes), AnyError> {
         let (start, bytes) = (Instant::now(), request.body().content_length() as u64);
+        self.client.proxy.check(request.uri())?;
         let sending = self.client.inner.execute(request.map(Body::wrap).try_into()?);
         let sent = within(SILENCE_MAX + self.upload_rate.time_for(bytes), sending).await;
         // A refusal may come before the body has been sent.

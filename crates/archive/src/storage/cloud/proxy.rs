@@ -56,8 +56,13 @@ impl Proxy {
         let exceptions = exceptions.split([',', ' ']).filter(|it| !it.is_empty());
         let exceptions = exceptions.map(str::to_ascii_lowercase).collect();
         let proxy = Proxy { http, https, exceptions, endpoint: endpoint.clone() };
-        match proxy.setting_for(endpoint).filter(|_| proxy.select(endpoint).is_none()) {
-            None => Ok(proxy),
+        proxy.check(endpoint).map(|()| proxy)
+    }
+
+    /// Fails if a request needs a proxy whose URL is invalid. It must not be sent directly.
+    pub(super) fn check(&self, uri: &Uri) -> Result<(), SettingsError> {
+        match self.setting_for(uri).filter(|_| self.select(uri).is_none()) {
+            None => Ok(()),
             // The message omits the URL, which may contain a password.
             Some(Setting { variable, .. }) => Err(SettingsError::new(format!(
                 "{variable} is not the URL of a proxy"
@@ -69,7 +74,7 @@ impl Proxy {
     fn setting_for(&self, uri: &Uri) -> Option<&Setting> {
         let setting = match uri.scheme_str() {
             Some("https") => self.https.as_ref(),
-            // A proxy would see the token for a metadata service, and reach that of its own machine.
+            // A proxy would see the token of a metadata service, and reach its own machine's.
             _ => self.http.as_ref().filter(|_| is_same_server(uri, &self.endpoint)),
         };
         setting.filter(|_| !self.is_exception(uri))

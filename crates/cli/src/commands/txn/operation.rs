@@ -33,6 +33,7 @@ pub(super) fn parse(
     name: &Word<'_>,
     scanner: &mut Scanner<'_>,
     builder: &mut Builder,
+    may_read_files: bool,
 ) -> Result<TxnOperation, Mistake> {
     let mut arguments = |known| {
         let mut words = Vec::new();
@@ -47,7 +48,7 @@ pub(super) fn parse(
     };
     Err(name.mistake(match name.typed.to_ascii_lowercase().as_str() {
         "get" => return get(name, arguments(GET)?),
-        "set" | "put" => return set(name, arguments(SET)?),
+        "set" | "put" => return set(name, arguments(SET)?, may_read_files),
         "del" | "delete" => return arguments(SELECTION)?.take_keys(name).map(TxnOperation::Delete),
         "if" | "then" | "else" | "elif" => {
             "is out of place: a transaction has one `if`, one `then` and one `else`, in this order"
@@ -74,7 +75,11 @@ fn get(name: &Word<'_>, mut arguments: Arguments<'_>) -> Result<TxnOperation, Mi
     options.into_operation(keys).map_err(|text| Mistake::new(name.offset, text))
 }
 
-fn set(name: &Word<'_>, mut arguments: Arguments<'_>) -> Result<TxnOperation, Mistake> {
+fn set(
+    name: &Word<'_>,
+    mut arguments: Arguments<'_>,
+    may_read_files: bool,
+) -> Result<TxnOperation, Mistake> {
     let (key, value) = (arguments.operands.pop_front(), arguments.operands.pop_front());
     let Some((key, value)) = key.zip(value) else {
         return Err(name.mistake(
@@ -89,6 +94,11 @@ fn set(name: &Word<'_>, mut arguments: Arguments<'_>) -> Result<TxnOperation, Mi
             return Err(value.mistake("has both --literal and --file\nhint: remove one"));
         }
         [true, false] => value.into_bytes(),
+        // A script may have put foreign data into the text.
+        [false, true] if !may_read_files => {
+            return Err(value
+                .mistake("names a local file\nhint: to allow that, run: kvctl txn --read-files"));
+        }
         [false, true] => read_file(&value.text).map_err(|error| {
             value.mistake(&format!("names a file that cannot be read: {error}"))
         })?,

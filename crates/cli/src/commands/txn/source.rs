@@ -31,6 +31,7 @@ pub(super) struct Source {
     text: String,
     /// The same command would not find the same input again.
     is_consumed: bool,
+    may_read_files: bool,
 }
 
 impl Source {
@@ -40,6 +41,7 @@ impl Source {
             name: name.to_owned(),
             text: String::new(),
             is_consumed,
+            may_read_files: args.read_files,
         };
         if let Some(text) = args.text {
             return empty("the transaction", false).filled(text.as_bytes());
@@ -98,7 +100,11 @@ impl Source {
     /// Reads either form, and the files that its values name.
     pub(super) fn parse(&self, context: &CommandContext) -> Result<Transaction, Failure> {
         let is_json = self.text.trim_start().starts_with(['{', '[']);
-        let builder = if is_json { json::parse(&self.text) } else { text::parse(&self.text) };
+        let builder = if is_json {
+            json::parse(&self.text)
+        } else {
+            text::parse(&self.text, self.may_read_files)
+        };
         let txn = builder.and_then(|builder| {
             for Mistake { offset, text } in builder.warnings() {
                 let line = self.text.get(..*offset).unwrap_or_default().split('\n').count();

@@ -21,7 +21,7 @@ const ETCDCTL: &str = "hint: unlike etcdctl, kvctl uses keywords instead of blan
 /// Reads the right side of a comparison.
 type OperandParser = fn(Word<'_>) -> Result<Operand, Mistake>;
 
-pub(super) fn parse(text: &str) -> Result<Builder, Mistake> {
+pub(super) fn parse(text: &str, may_read_files: bool) -> Result<Builder, Mistake> {
     let (mut scanner, mut builder) = (Scanner::new(text), Builder::default());
     scanner.skip(SEPARATORS);
     if scanner.keyword(&["if"]).is_some() {
@@ -37,7 +37,7 @@ pub(super) fn parse(text: &str) -> Result<Builder, Mistake> {
             branch = Branch::Else;
             continue;
         }
-        let operation = operation::parse(&name, &mut scanner, &mut builder)?;
+        let operation = operation::parse(&name, &mut scanner, &mut builder, may_read_files)?;
         builder.push(name.offset, branch, operation)?;
     }
 }
