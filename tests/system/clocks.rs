@@ -17,6 +17,7 @@ pub(crate) fn trials() -> Vec<Trial> {
     vec![
         trial("clocks::every_member_accepts_every_token", obstacle, tokens_are_accepted),
         trial("clocks::a_token_expires_although_its_issuer_is_ahead", obstacle, tokens_expire),
+        trial("clocks::a_restarted_member_accepts_the_next_login", obstacle, login_after_restart),
         trial("clocks::a_skew_is_reported_until_it_ends", obstacle, skew_is_reported),
     ]
 }
@@ -76,6 +77,20 @@ fn tokens_are_accepted() {
             assert_eq!(IDS.map(|id| status_of_read(&cluster, id, token)), [200; 3], "{issuer}");
         }
     }
+}
+
+fn login_after_restart() {
+    // A token is reused for longer than this test waits.
+    let mut cluster = cluster("[auth]\ntoken_ttl = \"2h\"\n");
+    set_clock(&cluster, "s3", "-3h");
+    cluster.server("s3").events().wait_for("a skew", LIMIT, |it| it["kind"] == "clock-skew");
+    assert_eq!(status_of_read(&cluster, "s1", &log_in(&cluster, "s3")), 200);
+    cluster.server_mut("s1").stop();
+    cluster.start("s1");
+    cluster.kvctl(&["health", "--wait=60s"]).expect_code(0);
+    eventually("a login that s1 accepts", LIMIT, || {
+        (status_of_read(&cluster, "s1", &log_in(&cluster, "s3")) == 200).then_some(())
+    });
 }
 
 fn tokens_expire() {

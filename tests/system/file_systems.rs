@@ -53,6 +53,7 @@ fn without_birth_times() {
             kill $server; wait $server; return ${result:-0}
         }
         with data set key value
+        if [ "$1" = upgraded ]; then rm disk/wal/*.inode; fi
         cp -a disk/data disk/copy && mv disk/data disk/original && mv disk/copy disk/data
         with data del key
         with original get key
@@ -61,7 +62,9 @@ fn without_birth_times() {
         with renamed get key
         test "$(ls -d disk/wal/*/ | wc -l)" = "$logs"
     "#;
-    let cluster = single("[wal]\ndir = \"disk/wal\"\nsegment = \"5MiB\"\n");
-    std::fs::write(cluster.directory().join("script"), SCRIPT).unwrap();
-    cluster.sh("unshare -m sh -e script").expect_code(0);
+    for history in ["new", "upgraded"] {
+        let cluster = single("[wal]\ndir = \"disk/wal\"\nsegment = \"5MiB\"\n");
+        std::fs::write(cluster.directory().join("script"), SCRIPT).unwrap();
+        cluster.sh(&format!("unshare -m sh -e script {history}")).expect_code(0);
+    }
 }

@@ -35,6 +35,7 @@ enum Check {
     Shutdown,
     DataCorruption,
     NonLearner,
+    /// Like `LocalState`, but it fails until the cluster has been bootstrapped.
     SerializableRead,
     LinearizableRead,
 }
@@ -109,14 +110,9 @@ impl Check {
     }
 
     async fn run(self, handle: &Handle) -> Result<(), &'static str> {
-        // The base level, so that a server is ready while older members hold the level back.
-        let read = async |consistency| {
-            let needs = (consistency, FeatureLevel::BASE);
-            let view = handle.read(Caller::Anonymous, needs, Scope::Public, TIMEOUT).await;
-            view.map(drop).map_err(reason)
-        };
         match self {
-            Check::EventLoop | Check::LocalState => {
+            Check::SerializableRead if handle.cluster_id().is_none() => Err(NOT_READY),
+            Check::EventLoop | Check::LocalState | Check::SerializableRead => {
                 let inspection = Admin::Inspect(Inspection::Features);
                 handle.admin(Caller::Server, inspection, TIMEOUT).await.map(drop).map_err(reason)
             }
@@ -138,11 +134,13 @@ impl Check {
                     report.members.iter().any(|it| it.member == report.me && !it.is_learner);
                 is_voter.then_some(()).ok_or("this server is not a voting member")
             }
-            // Without a replica, a stale read would wait for one.
-            Check::SerializableRead if handle.cluster_id().is_none() => Err(NOT_READY),
-            Check::SerializableRead => read(Consistency::Stale).await,
             Check::LinearizableRead if !handle.state().has_leader => Err(NO_LEADER),
-            Check::LinearizableRead => read(Consistency::Linearizable).await,
+            Check::LinearizableRead => {
+                // The base level, so that a server is ready while older members hold it back.
+                let needs = (Consistency::Linearizable, FeatureLevel::BASE);
+                let view = handle.read(Caller::Anonymous, needs, Scope::Public, TIMEOUT).await;
+                view.map(drop).map_err(reason)
+            }
         }
     }
 }

@@ -26,7 +26,7 @@ pub trait Disk: Send + Sync + fmt::Debug {
     }
 
     /// The names that neither [`list`](Disk::list) nor [`subdirectories`](Disk::subdirectories)
-    /// returns, such as symbolic links. Invalid UTF-8 is replaced, so they serve only for messages.
+    /// returns, such as symbolic links. Invalid UTF-8 is replaced.
     fn other_names(&self) -> io::Result<Vec<String>> {
         Ok(Vec::new())
     }

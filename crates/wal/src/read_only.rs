@@ -10,7 +10,7 @@ use std::sync::{Arc, Mutex, Weak};
 use crate::disk::{Disk, File, FileId, Lock};
 use crate::platform::{FileMap, file_id};
 use crate::real_disk::LockedFile;
-use crate::real_disk::{RealFile, directory_names, file_names, idle_files_max};
+use crate::real_disk::{RealFile, directory_names, file_names, idle_files_max, other_names};
 use crate::sync::locked;
 
 /// Read-only access to an existing directory of a real file system.
@@ -63,6 +63,10 @@ fn refused<T>() -> io::Result<T> {
 impl Disk for ReadOnlyDisk {
     fn list(&self) -> io::Result<Vec<String>> {
         file_names(&self.path)
+    }
+
+    fn other_names(&self) -> io::Result<Vec<String>> {
+        other_names(&self.path)
     }
 
     fn subdirectories(&self) -> io::Result<Vec<String>> {

@@ -122,6 +122,18 @@ pub(crate) fn directory_names(path: &Path) -> io::Result<Vec<String>> {
     names_of(path, fs::FileType::is_dir)
 }
 
+pub(crate) fn other_names(path: &Path) -> io::Result<Vec<String>> {
+    let mut names = Vec::new();
+    for item in fs::read_dir(path)? {
+        let item = item?;
+        let (kind, name) = (item.file_type()?, item.file_name());
+        if !(kind.is_file() || kind.is_dir()) || name.to_str().is_none() {
+            names.push(name.to_string_lossy().into_owned());
+        }
+    }
+    Ok(names)
+}
+
 fn names_of(path: &Path, wanted: fn(&fs::FileType) -> bool) -> io::Result<Vec<String>> {
     let mut names = Vec::new();
     for item in fs::read_dir(path)? {
@@ -146,15 +158,7 @@ impl Disk for RealDisk {
     }
 
     fn other_names(&self) -> io::Result<Vec<String>> {
-        let mut names = Vec::new();
-        for item in fs::read_dir(&self.path)? {
-            let item = item?;
-            let (kind, name) = (item.file_type()?, item.file_name());
-            if !(kind.is_file() || kind.is_dir()) || name.to_str().is_none() {
-                names.push(name.to_string_lossy().into_owned());
-            }
-        }
-        Ok(names)
+        other_names(&self.path)
     }
 
     fn open(&self, name: &str) -> io::Result<Box<dyn File>> {

@@ -294,6 +294,10 @@ fn a_member_without_a_quorum_passes_the_liveness_probes() {
             assert_eq!(gateway.get(path).0, 200, "{path}, {is_new}");
         }
         assert_eq!(gateway.get("/health").0, 503);
+        if !is_new {
+            let is_ready = || gateway.get("/readyz?exclude=linearizable_read").0 == 200;
+            eventually("readiness without the cluster", LIMIT, || is_ready().then_some(()));
+        }
         cluster.start("s2");
         cluster.start("s3");
         gateway.wait_until_healthy();

@@ -276,6 +276,12 @@ fn the_log_moves_to_its_own_directory_and_is_never_replaced_by_an_empty_one() {
     machine.etcd(&format!("{flags} --wal-dir=b --data-dir=empty")).expect_text(1, "has no member");
     write_with("--wal-dir=b");
     write_with("");
+    let logs = fs::read_dir(machine.path().join("b")).unwrap().map(|it| it.unwrap());
+    for log in logs.filter(|it| it.path().is_dir()) {
+        fs::create_dir_all(machine.path().join("s1.etcd/member/wal").join(log.file_name()))
+            .unwrap();
+    }
+    machine.etcd(&flags).expect_text(1, "has a copy in");
     fs::remove_dir_all(machine.path().join("s1.etcd/member/wal")).unwrap();
     fs::rename(machine.path().join("b"), machine.path().join("s1.etcd/member/wal")).unwrap();
     write_with("");

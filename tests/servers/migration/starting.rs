@@ -13,6 +13,9 @@ fn a_variable_that_would_protect_the_server_is_not_ignored() {
         machine.kvctl(&format!("{name}=x serve --id s1")).expect_text(2, name);
     }
     machine.kvctl("KVCTL_AUDIT_FILE=x serve --id s1").expect_text(2, "[audit]");
+    machine.kvctl("KVCTL_NODE_CLUSTER_EXISTS=true serve --id s1").expect_text(2, "[node]");
+    machine.etcd(&format!("ETCD_TRUSTED_CA_FIL=x {flags}")).expect_text(1, "TRUSTED_CA_FILE");
+    machine.etcd(&format!("KVCTL_DATA=x {flags}")).expect_text(1, "--data-dir");
     let links = "KVCTL_HTTP_PORT=x KVCTL_TLS_SERVICE_HOST=x KVCTL_HTTP_PORT_2379_TCP_ADDR=x";
     machine.start(&format!("{links} {flags}")).ready().stop();
 }
@@ -47,6 +50,10 @@ fn a_snapshot_is_restored_where_an_empty_server_has_waited() {
         machine.kvctl(&format!("snapshot restore saved --name s1 --data-dir {data} {urls}"))
     };
     restore("original").expect_text(6, "not empty");
+    let copy = machine.path().join("copy/member/kvctl");
+    std::fs::create_dir_all(&copy).unwrap();
+    std::os::unix::fs::symlink("../../../original/member/kvctl/log", copy.join("log")).unwrap();
+    restore("copy").expect_text(6, "not empty");
     for (data, extra) in [("plain", ""), ("linked", "--wal-dir=wal")] {
         let flags = format!("{flags} --data-dir={data} {extra} {urls}");
         let waiting = machine.start(&format!("{flags},s2=http://{absent}"));

@@ -68,7 +68,7 @@ impl Handle {
         // Concurrent logins wait here for the token of the first one.
         let mut issued = self.issued_tokens().lock().await;
         let view = self.current_view().await?;
-        if let Some(token) = issued.reusable(login, &view) {
+        if let Some(token) = issued.reusable(login, &view, &self.login_policy().ages) {
             return Ok((token.text, self.state().term, view.revision()));
         }
         let token = self.new_token(claims).await?;

@@ -57,7 +57,7 @@ pub(crate) use pool::{PoolOptions, WorkerPool};
 pub(crate) use queue::{ReplyTo, Submission};
 pub use raft::node::Term;
 pub use server_state::ServerState;
-pub(crate) use tokens::{Issued, LoginPolicy};
+pub(crate) use tokens::{Freshness, Issued, LoginPolicy};
 pub use tokens::{JwtKey, JwtSigner};
 #[doc(inline)]
 pub use watch::stream;

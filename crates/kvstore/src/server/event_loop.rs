@@ -23,7 +23,7 @@ use super::state::{Server, SharedServer};
 use super::warnings::disk_space::no_space;
 use crate::activity::timestamp;
 use crate::clock;
-use crate::frontend::{Issued, ReplyTo, Submission, WorkerPool};
+use crate::frontend::{Freshness, Issued, ReplyTo, Submission, WorkerPool};
 use crate::leader::maintenance::{LeaderState, UNAWAITED_TRANSFER};
 use crate::service::{Service, member_number};
 use crate::store::Store;
@@ -45,8 +45,7 @@ pub(super) struct EventLoop {
     submissions: Vec<Submission>,
     /// The users by which requests are named.
     auth: Arc<Auth>,
-    /// When this server had last applied everything that its leader was known to have committed.
-    up_to_date_at: Option<Duration>,
+    freshness: Freshness,
     pub(super) turn_runner: Option<Box<dyn TurnRunner>>,
 }
 
@@ -57,8 +56,8 @@ impl EventLoop {
         workers: Rc<WorkerPool>,
         timer: LoopTimer,
     ) -> EventLoop {
-        let (submissions, auth, up_to_date_at, turn_runner) = Default::default();
-        EventLoop { server, service, workers, timer, submissions, auth, up_to_date_at, turn_runner }
+        let (submissions, auth, freshness, turn_runner) = Default::default();
+        EventLoop { server, service, workers, timer, submissions, auth, freshness, turn_runner }
     }
 
     /// Takes turns until an error ends the server.
@@ -252,14 +251,14 @@ impl EventLoop {
         let Some(store) = server.local.store() else { return };
         state.set_revision(store.revision());
         if !Arc::ptr_eq(store.shared_auth(), &self.auth) {
-            let issued = Issued { earliest: self.up_to_date_at, latest: now };
+            let issued = Issued { earliest: self.freshness.up_to_date_at, latest: now };
             server.settings.login_policy.ages.update(&self.auth, store.shared_auth(), issued);
             self.auth = Arc::clone(store.shared_auth());
             server.recorder.set_auth(Arc::clone(&self.auth));
             state.set_auth_enabled(self.auth.is_enabled());
         }
         if self.service.is_up_to_date(server) {
-            self.up_to_date_at = Some(now);
+            self.freshness.observe(now, server.settings.election_timeout_max());
         }
     }
 

@@ -11,7 +11,7 @@
 
 use std::fs::{self, File};
 use std::io;
-use std::os::unix::fs::symlink;
+use std::os::unix::fs::{MetadataExt, symlink};
 use std::path::{Path, PathBuf};
 
 use raft::storage::{DataDirReport, recovered_directory};
@@ -148,16 +148,18 @@ fn follow_moved_log(link: &Path, directory: &Path) -> io::Result<()> {
 }
 
 /// Finds a log that was moved back into its data directory, as an operator of etcd does before
-/// dropping `--wal-dir`. It fails if the log is not there either.
+/// dropping `--wal-dir`, and returns a warning if so. It fails unless exactly one log exists.
 ///
 /// The link stays, because `LOG.owner` refers to it. Its new target is relative, so that a copy of
 /// the data directory uses its own log.
-pub(super) fn find_returned_log(data: &Path, _: &Lock) -> io::Result<()> {
+pub(super) fn find_returned_log(data: &Path, _: &Lock) -> io::Result<Option<String>> {
     let recovered = recovered_directory(&*ReadOnlyDisk::open(data)?).map_err(io::Error::other)?;
     let to_data = Path::new(if recovered.is_some() { ".." } else { "." });
     let parent = data.join(recovered.unwrap_or_default());
     let link = parent.join(LOG);
-    let Some(target) = fs::read_link(&link).ok().filter(|_| !link.exists()) else { return Ok(()) };
+    let Ok(target) = fs::read_link(&link) else { return Ok(None) };
+    let name = target.file_name().filter(|it| it.as_encoded_bytes().starts_with(PREFIX.as_bytes()));
+    let Some(name) = name else { return Ok(None) };
     // `mv` puts the whole directory below its destination if that exists.
     let with_subdirectories = |directory: PathBuf| {
         let entries = fs::read_dir(parent.join(&directory)).into_iter().flatten().flatten();
@@ -166,15 +168,32 @@ pub(super) fn find_returned_log(data: &Path, _: &Lock) -> io::Result<()> {
     };
     let etcds = is_member_state(data).then(|| to_data.join("../wal"));
     let places = etcds.into_iter().chain([to_data.to_owned()]).flat_map(with_subdirectories);
-    let logs = places.map(|place| place.join(target.file_name().unwrap_or_default()));
-    match Vec::from_iter(logs.filter(|log| parent.join(log).is_dir())).as_slice() {
-        [log] => relink(&link, log),
-        _ => Err(io::Error::other(format!(
-            "its log {} is missing\nhint: check that its disk is mounted; if you have moved the log, \
-             name its new directory with `[wal] dir` or --wal-dir",
-            target.display()
-        ))),
-    }
+    let identity = |log: &Path| log.metadata().ok().map(|it| (it.dev(), it.ino()));
+    let current = identity(&link);
+    let is_other =
+        |log: &PathBuf| identity(&parent.join(log)).is_some_and(|it| Some(it) != current);
+    let others = Vec::from_iter(places.map(|place| place.join(name)).filter(is_other));
+    let target = target.display();
+    let problem = match (current, others.as_slice()) {
+        (Some(_), []) => return Ok(None),
+        (None, [log]) => {
+            relink(&link, log)?;
+            let log = link.canonicalize()?;
+            return Ok(Some(format!("the log has moved from {target} to {}", log.display())));
+        }
+        // This server would write to one of them, and later take the other for its log.
+        (Some(_), [log, ..]) => format!(
+            "has a copy in {}\nhint: if the server has run since the copy was made, delete the \
+             copy; otherwise rename the original",
+            parent.join(log).canonicalize()?.display()
+        ),
+        (None, _) => {
+            "is missing\nhint: check that its disk is mounted; if you have moved the log, \
+                      name its new directory with `[wal] dir` or --wal-dir"
+                .to_owned()
+        }
+    };
+    Err(io::Error::other(format!("its log {target} {problem}")))
 }
 
 /// Gives a link another target, atomically and durably.

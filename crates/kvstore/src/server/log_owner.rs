@@ -104,7 +104,14 @@ impl SharedLog {
         match (recorded.split_once(' '), self.link_identity()) {
             // `chown` changes the time, and some file systems renumber their inodes when mounted.
             (Some(recorded), Ok((inode, changed))) => recorded.0 != inode && recorded.1 != changed,
-            _ => !is_owned && self.owner_file.exists(),
+            // The original link is older than the record of its owner.
+            _ => match (self.owner_file.metadata(), self.link.symlink_metadata()) {
+                (Ok(owner), Ok(link)) => {
+                    !is_owned
+                        || (link.ctime(), link.ctime_nsec()) > (owner.mtime(), owner.mtime_nsec())
+                }
+                _ => false,
+            },
         }
     }
 

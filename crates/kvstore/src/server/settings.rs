@@ -240,14 +240,14 @@ impl Settings {
         let failed = |source| ServeError::Data { path: self.data.clone(), source };
         let open = || wal::RealDisk::open(&self.state).map_err(failed);
         let disk = self.disk.clone().map_or_else(open, Ok)?;
-        match &self.wal_dir() {
-            Some(directory) => log_directory::place(&*disk, &self.state, directory)?,
+        let moved = match &self.wal_dir() {
+            Some(directory) => log_directory::place(&*disk, &self.state, directory).map(|()| None),
             None => log_directory::find_returned_log(&self.state, &lock_data_dir(&*disk)?)
-                .map_err(failed)?,
-        }
+                .map_err(failed),
+        }?;
         let copied =
             super::log_owner::claim(&self.state, &lock_data_dir(&*disk)?).map_err(failed)?;
-        copied.into_iter().for_each(|text| self.add_warning("data-directory", text));
+        moved.into_iter().chain(copied).for_each(|text| self.add_warning("data-directory", text));
         let mut drawn = [getrandom::u64()?, getrandom::u64()?].into_iter();
         let name = Some(self.initial_cluster.as_str()).filter(|name| !name.is_empty());
         Ok(DataDir::open(disk, self.id, name, || Incarnation(drawn.next().unwrap_or_default()))?)

@@ -13,6 +13,7 @@
 use std::collections::HashMap;
 use std::time::{Duration, Instant};
 
+use super::ages::TokenAges;
 use super::jwt_signer::{JwtSigner, Login, expiry_ms, is_issued_jwt};
 use crate::clock::unix_time;
 use crate::frontend::passwords::random_bytes;
@@ -67,12 +68,18 @@ pub(in crate::frontend) struct IssuedTokens(HashMap<u64, (u64, Token)>);
 
 impl IssuedTokens {
     /// The token for the password that `login` has set, unless `view` shows that it has ended.
-    pub(in crate::frontend) fn reusable(&self, login: u64, view: &View) -> Option<Token> {
+    pub(in crate::frontend) fn reusable(
+        &self,
+        login: u64,
+        view: &View,
+        ages: &TokenAges,
+    ) -> Option<Token> {
         let (index, token) = self.0.get(&login)?;
         // A JWT expires by the wall clock, which may have been set forward.
         let is_recent = token.created.elapsed() < token.reuse_time
             && token_caller(token.text.0.as_bytes(), FeatureLevel::SUPPORTED) != Caller::INVALID;
-        let is_usable = is_recent && is_valid(*index, token, view);
+        let is_usable =
+            is_recent && ages.is_known_to_all(token.created) && is_valid(*index, token, view);
         is_usable.then(|| token.clone())
     }
 

@@ -11,7 +11,7 @@ mod presented;
 #[cfg(test)]
 mod tests;
 
-pub(crate) use self::ages::Issued;
+pub(crate) use self::ages::{Freshness, Issued};
 pub(super) use self::issued::{IssuedTokens, Token, digest_of};
 pub use self::jwt_key::JwtKey;
 pub use self::jwt_signer::JwtSigner;

@@ -69,7 +69,7 @@ fn skew_ms((sent_ms, returned_ms): (u64, u64), peer_ms: u64) -> Option<i64> {
 impl Server {
     /// Ignores the ping of a server that is not a verified member.
     pub(super) fn on_ping(&mut self, connection: &OpenConnection, ping: Ping) {
-        let Server { peers, local, warnings, authorizer, .. } = self;
+        let Server { peers, local, warnings, authorizer, settings, .. } = self;
         let from = connection.session.member;
         if authorizer.permission(local, connection) != Permission::Member
             || !peers.is_verified(local, &connection.session)
@@ -85,7 +85,9 @@ impl Server {
         };
         let skew = skew_ms((sent_ms, now_ms()), received_ms);
         let open = peers.connections.to_member(from).and_then(|it| it.open.borrow().clone());
-        open.inspect(|open| open.pings.skew_ms.set(skew));
+        if open.is_some_and(|open| open.pings.skew_ms.replace(skew).is_none()) && skew.is_some() {
+            settings.login_policy.ages.on_skewed_member();
+        }
         let Some(skew) = skew else {
             return warnings.clear_peer_warning(from, PeerWarning::ClockSkew);
         };

@@ -74,7 +74,9 @@ pub fn check_restore_target(path: &str, names: &[String]) -> Result<(), QuorumLo
 #[doc(hidden)]
 pub fn check_restore_disk(disk: &dyn Disk) -> Result<(), QuorumLossError> {
     let io = |source| DataDirError::Io { path: disk.path(""), source };
-    let mut names = [disk.list().map_err(io)?, disk.subdirectories().map_err(io)?].concat();
+    let mut names = disk.list().map_err(io)?;
+    names.extend(disk.subdirectories().map_err(io)?);
+    names.extend(disk.other_names().map_err(io)?);
     if names.iter().any(|name| name == identity::NAME) && has_only_waited(disk, &names) {
         names.retain(|name| name != identity::NAME);
         names.push(RESTORE_MARKER.to_owned());
@@ -270,6 +272,10 @@ fn mark(disk: &dyn Disk) -> io::Result<()> {
     }
     if has(PEER_EPOCHS) {
         disk.remove(PEER_EPOCHS)?;
+    }
+    // A link may lead to the log of another directory, of which this one is a copy.
+    if disk.other_names()?.iter().any(|name| name == LOG) {
+        disk.remove(LOG)?;
     }
     disk.sync()
 }
