@@ -53,11 +53,7 @@ pub(crate) fn trials() -> Vec<Trial> {
         }),
         trial("takeover::a_file_system_needs_no_exchange", no_strace.as_deref(), no_exchange),
         trial("takeover::snap_may_be_a_mount", etcd.or(cannot_mount()), mounted::snap),
-        trial(
-            "takeover::a_restore_by_etcd_does_not_lower_the_term",
-            no_etcdctl.as_deref(),
-            way_back::term_after_restore,
-        ),
+        trial("takeover::a_restore_keeps_the_term", no_etcdctl.as_deref(), way_back::term),
         trial("takeover::the_log_stays_in_its_wal_dir", etcd.or(cannot_mount()), wal_dir),
         trial("takeover::a_snapshot_that_was_not_installed_is_used", etcd, received_snapshot),
         trial(

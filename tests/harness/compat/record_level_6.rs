@@ -17,8 +17,8 @@ fn edit_config(cluster: &Cluster, edit: impl FnOnce(String) -> String) {
     fs::write(cluster.config(), edit(text)).expect("it can be written");
 }
 
-/// Private tokens and logouts on both sides of a snapshot, and in a saved one. The tokens expire, so
-/// the steps do not use them.
+/// Private tokens and logouts on both sides of a snapshot, and in a saved one. The tokens expire,
+/// so the steps do not use them.
 pub(super) fn private_tokens(_: &str, cluster: &mut Cluster) -> String {
     start_with_http(cluster);
     enable_auth(cluster);

@@ -123,7 +123,8 @@ fn a_namespace_returns_to_the_moment_before_it_was_marked() {
     let script = format!(
         "kvctl set /registry/namespaces/shop --file active; {fill}
         kvctl set /registry/namespaces/shop --file marked; kvctl set /registry/pods/other/shop 1
-        kvctl del --prefix /registry/secrets/ --yes; kvctl set /registry/namespaces/shop --file marked
+        kvctl del --prefix /registry/secrets/ --yes
+        kvctl set /registry/namespaces/shop --file marked
         kvctl del /registry/namespaces/shop"
     );
     change(&cluster, &archive, &script);

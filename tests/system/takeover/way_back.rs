@@ -97,7 +97,7 @@ pub(super) fn as_printed() {
 }
 
 /// Patroni rejects a member whose term is lower than one that it has seen with the same cluster ID.
-pub(super) fn term_after_restore() {
+pub(super) fn term() {
     let site = Site::new(1);
     let ([peer, client], mut etcd) = (site.addresses[0], site.start_etcd());
     site.put(0, "value");

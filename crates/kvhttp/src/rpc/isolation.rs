@@ -80,7 +80,10 @@ pub(crate) async fn refuse(
         (_, Some(Checked::Small(message) | Checked::Large(message))) => {
             let refusals = worker.shared.state::<Refusals>();
             match metadata.requires_leader {
-                true => (Duration::ZERO, refusals.is_one_call(message, metadata.timeout, handle.now())),
+                true => {
+let is_one_call = refusals.is_one_call(message, metadata.timeout, handle.now());
+(Duration::ZERO, is_one_call)
+}
                 false if refusals.is_frequent(message) => (retry_delay, false),
                 false => (Duration::ZERO, false),
             }

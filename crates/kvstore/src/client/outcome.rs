@@ -177,12 +177,6 @@ impl Call<'_> {
                 }
                 next => next,
             },
-            // Another server can relay the next connection to it, once this client knows one.
-            ErrorCode::Overloaded if pooled.connection.path.is_full => {
-                attempts.refusal = Some(Box::new(refused));
-                pooled.connection.hang_up();
-                Retry::AfterPause
-            }
             ErrorCode::ShuttingDown => {
                 pool.forget_leader(index);
                 attempts.refusal = Some(Box::new(refused));
@@ -190,7 +184,7 @@ impl Call<'_> {
             }
             ErrorCode::Overloaded | ErrorCode::Busy | ErrorCode::NotAnnounced => {
                 attempts.refusal = Some(Box::new(refused));
-                self.after_passing_refusal(error.code)
+                self.after_passing_refusal(error.code, pooled)
             }
             // It could not; perhaps another one can.
             ErrorCode::Timeout if self.may_ask_another(pooled) => {
@@ -217,7 +211,12 @@ impl Call<'_> {
     }
 
     /// Whom to ask next, and how soon, after a refusal that will not last.
-    fn after_passing_refusal(&self, code: ErrorCode) -> Retry {
+    fn after_passing_refusal(&self, code: ErrorCode, pooled: &PooledConnection) -> Retry {
+        if code == ErrorCode::Overloaded && pooled.connection.path.is_full {
+            // Another server can relay the next connection to it, once this client knows one.
+            pooled.connection.hang_up();
+            return Retry::AfterPause;
+        }
         match (code, self.kind.is_read()) {
             // Any server can read; only the leader can write.
             (ErrorCode::Overloaded, true) => Retry::AfterPause,

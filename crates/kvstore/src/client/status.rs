@@ -96,8 +96,8 @@ impl ClusterStatus {
         reasons.collect()
     }
 
-    /// Returns each server once. An address without a known ID that has not responded is left out if
-    /// a member has not responded either, because it is probably another address of that member.
+    /// Returns each server once. An address without a known ID that has not responded is left out
+    /// if a member has not responded either, because it is probably another address of that member.
     pub fn distinct_servers(&self) -> Vec<&ServerStatus> {
         let is_missing = |it: &ServerStatus| it.endpoint.id.is_some() && it.report.is_err();
         let hides_unknown = self.servers.iter().any(is_missing);

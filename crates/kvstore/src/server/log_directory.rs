@@ -18,7 +18,6 @@ use raft::storage::{DataDirReport, recovered_directory};
 use wal::{Disk, Lock, ReadOnlyDisk, RealDisk};
 
 use super::error::ServeError;
-use super::layout::is_member_state;
 use super::layout::listing::is_log;
 
 pub(super) const LOG: &str = "log";
@@ -151,8 +150,12 @@ fn follow_moved_log(link: &Path, directory: &Path) -> io::Result<()> {
 /// dropping `--wal-dir`, and returns a warning if so. It fails unless exactly one log exists.
 ///
 /// The link stays, because `LOG.owner` refers to it. Its new target is relative, so that a copy of
-/// the data directory uses its own log.
-pub(super) fn find_returned_log(data: &Path, _: &Lock) -> io::Result<Option<String>> {
+/// the data directory uses its own log. If `data` is `member/kvctl`, etcd's `wal` is searched too.
+pub(super) fn find_returned_log(
+    data: &Path,
+    is_in_member: bool,
+    _: &Lock,
+) -> io::Result<Option<String>> {
     let recovered = recovered_directory(&*ReadOnlyDisk::open(data)?).map_err(io::Error::other)?;
     let to_data = Path::new(if recovered.is_some() { ".." } else { "." });
     let parent = data.join(recovered.unwrap_or_default());
@@ -166,7 +169,7 @@ pub(super) fn find_returned_log(data: &Path, _: &Lock) -> io::Result<Option<Stri
         let below = Vec::from_iter(entries.map(|entry| directory.join(entry.file_name())));
         below.into_iter().chain([directory])
     };
-    let etcds = is_member_state(data).then(|| to_data.join("../wal"));
+    let etcds = is_in_member.then(|| to_data.join("../wal"));
     let places = etcds.into_iter().chain([to_data.to_owned()]).flat_map(with_subdirectories);
     let identity = |log: &Path| log.metadata().ok().map(|it| (it.dev(), it.ino()));
     let current = identity(&link);

@@ -13,7 +13,7 @@ use raft::storage::{
 use tokio::sync::Notify;
 
 use super::error::ServeError;
-use super::layout::{Layout, Prepared, has_state};
+use super::layout::{Layout, Prepared, has_state, is_member_state};
 use super::options::{Exposure, Launch};
 use super::text::shell_word;
 use super::warnings::insecure;
@@ -242,8 +242,10 @@ impl Settings {
         let disk = self.disk.clone().map_or_else(open, Ok)?;
         let moved = match &self.wal_dir() {
             Some(directory) => log_directory::place(&*disk, &self.state, directory).map(|()| None),
-            None => log_directory::find_returned_log(&self.state, &lock_data_dir(&*disk)?)
-                .map_err(failed),
+            None => {
+                let (lock, is_in_member) = (lock_data_dir(&*disk)?, is_member_state(&self.state));
+                log_directory::find_returned_log(&self.state, is_in_member, &lock).map_err(failed)
+            }
         }?;
         let copied =
             super::log_owner::claim(&self.state, &lock_data_dir(&*disk)?).map_err(failed)?;

@@ -179,7 +179,7 @@ mod tests {
     #[test]
     fn the_limit_follows_the_scarcer_resource_and_the_refusal_names_it() {
         for (limit, clients_max, cause) in [
-            (limit(None, 16 << 10, 65_536), 64_928, "`ulimit -n`"),
+            (limit(None, 16 << 10, 65_536), 64_864, "`ulimit -n`"),
             (limit(None, 3 << 10, 1 << 20), 32_768, "memory"),
             (limit(None, 128, 1 << 20), 4096, "memory"),
             (limit(Some(50_000), 128, 1 << 20), 50_000, "raise [limits] connections"),
@@ -192,9 +192,9 @@ mod tests {
     #[test]
     fn both_remedies_of_the_warning_end_it() {
         let warning = limit(None, 1024, 1024).warning().unwrap();
-        assert!(warning.contains("= 544") && warning.contains("ulimit -n 4704"), "{warning}");
-        assert_eq!(limit(None, 1024, 4704).warning(), None);
-        assert_eq!(limit(Some(544), 1024, 1024).warning(), None);
+        assert!(warning.contains("= 480") && warning.contains("ulimit -n 4768"), "{warning}");
+        assert_eq!(limit(None, 1024, 4768).warning(), None);
+        assert_eq!(limit(Some(480), 1024, 1024).warning(), None);
         assert!(limit(Some(10_000), 1024, 8192).warning().is_some());
     }
 

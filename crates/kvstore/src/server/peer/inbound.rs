@@ -17,6 +17,7 @@ use super::verify::verify_by_dial_back;
 use super::{PeerCredential, Peers, one_way};
 use crate::forward;
 use crate::peer_identity::{Decision, HandshakeError, PeerSession};
+use crate::server::comparison;
 use crate::server::error::ServeError;
 use crate::server::events::etcd;
 use crate::server::local::{LocalMember, Phase};
@@ -144,9 +145,7 @@ async fn read_each(
                 stays_open
             } else if frame.kind == digest::DIGEST {
                 let (to, message) = digest::decode(&frame).map_err(unreadable)?;
-                let handle = |it: &mut Server, from| {
-                    super::super::comparison::on_message(it, from, message);
-                };
+                let handle = |it: &mut Server, from| comparison::on_message(it, from, message);
                 accept_addressed(server, connection, to, handle).await
             } else {
                 let message =

@@ -9,7 +9,6 @@ use raft::bootstrap::BootstrapStatus;
 use tokio::time::Instant;
 
 use super::credential::PeerCredential;
-use super::ping::Pings;
 use crate::peer_identity::PeerSession;
 use crate::transport::buffered_socket::BufferedSocket;
 use crate::wire::frame;
@@ -33,6 +32,16 @@ pub(super) struct OpenConnection {
     pub(super) is_receiving: Cell<bool>,
     pub(super) pings: Pings,
     is_to_flush: Cell<bool>,
+}
+
+/// What the pings on one connection have shown.
+#[derive(Debug, Default)]
+pub(super) struct Pings {
+    pub(super) unanswered: Cell<u32>,
+    /// The bytes that the peer had sent before the last ping.
+    pub(super) received_bytes: Cell<u64>,
+    /// How far the peer's clock is ahead, if the difference is too large.
+    pub(super) skew_ms: Cell<Option<i64>>,
 }
 
 impl OpenConnection {

@@ -4,7 +4,6 @@
 //! The response also has the peer's time. Raft and leases do not depend on the clocks, but
 //! certificates, JWTs and the times in backups do.
 
-use std::cell::Cell;
 use std::time::Duration;
 
 use raft::node::{Member, NodeId};
@@ -27,16 +26,6 @@ const UNANSWERED_MAX: u32 = 5;
 
 /// The largest difference between two clocks that causes no warning, as in etcd.
 const SKEW_MAX_MS: u64 = 1000;
-
-/// What the pings on one connection have shown.
-#[derive(Debug, Default)]
-pub(super) struct Pings {
-    unanswered: Cell<u32>,
-    /// The bytes that the peer had sent before the last ping.
-    received_bytes: Cell<u64>,
-    /// How far the peer's clock is ahead, if the difference is too large.
-    skew_ms: Cell<Option<i64>>,
-}
 
 pub(crate) async fn run(server: SharedServer) {
     loop {

@@ -87,11 +87,11 @@ fn a_report_may_have_later_fields_but_must_not_be_truncated() {
     for length in 0..body.len() {
         assert!(DetailReport::decode_body(&body.clone().freeze().slice(..length)).is_err());
     }
-    body.extend_from_slice(b"\0\0\0\0\0\0\0\0\0\0\0\0\0later");
+    body.extend_from_slice(b"\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0later");
     assert_eq!(DetailReport::decode_body(&body.split().freeze()), Ok(report));
     named_report().encode_body(&mut body);
     assert!(DetailReport::decode_body(&body.clone().freeze().slice(..body.len() - 1)).is_err());
-    body.extend_from_slice(b"\x01\x01d\0\0\0\0\0\0\0\0\0\0\0later");
+    body.extend_from_slice(b"\x01\x01d\0\0\0\0\0\0\0\0\0\0\0\0\0later");
     let with_files = DetailReport { etcd_files: Some("d".to_owned()), ..named_report() };
     assert_eq!(DetailReport::decode_body(&body.freeze()), Ok(with_files));
 }
