@@ -9,8 +9,8 @@ const KVCTL: &str = env!("CARGO_BIN_EXE_kvctl-under-test");
 fn a_client_that_reaches_only_a_follower_writes_once_and_checks_the_health() {
     let cluster = Cluster::behind_proxies(KVCTL, &Settings::default());
     let setup = "kvctl user add root:toor && kvctl user grant-role root root && kvctl auth enable";
-    cluster.sh(setup).expect_code(0);
     let follower = cluster.follower();
+    cluster.sh(setup).expect_code(0);
     let others = || cluster.servers().iter().filter(|server| server.id() != follower);
     let kvctl = |line: &str| {
         let address = cluster.server(&follower).address();
@@ -48,6 +48,14 @@ fn a_full_leader_takes_writes_through_a_follower_and_fails_a_strict_health_check
         let write = ["set", "a", "2", "--timeout", "60s"];
         cluster.kvctl_at(cluster.server(only).address(), &write).expect_code(0);
     }
+
+    // The client must get past two full members before its timeout, which the test does not await.
+    let address = |id: &str| cluster.server(id).address();
+    occupants.extend((0..16).map(|_| Raw::welcomed(address(&follower))));
+    let free =
+        cluster.servers().iter().find(|it| it.id() != leader && it.id() != follower).unwrap();
+    let endpoints = format!("{},{},{}", address(&leader), address(&follower), free.address());
+    cluster.kvctl(&["-e", &endpoints, "--timeout", "1h", "set", "a", "3"]).expect_code(0);
 }
 
 #[test]

@@ -113,6 +113,8 @@ impl Connection {
     pub(crate) fn receive(&mut self, fixture: &Fixture) -> Option<Frame> {
         loop {
             match frame::decode(&mut self.unread, FRAME_BYTES_MAX).unwrap() {
+                // The request ID of a welcome has flags.
+                Some(frame) if frame.kind == Kind::WELCOME => return Some(frame),
                 Some(frame) if frame.request_id == self.request_id => return Some(frame),
                 Some(_) => {}
                 None if fixture.wait(self.stream.read_buf(&mut self.unread)).ok()? == 0 => {

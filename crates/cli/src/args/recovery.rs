@@ -196,7 +196,7 @@ pub(crate) struct RestoreArgs {
     /// Snapshot file, or - for standard input
     #[arg(value_name = "FILE")]
     pub(crate) file: PathBuf,
-    /// Data directory, which must be empty or not exist [default: node.data in the configuration]
+    /// Data directory, which must contain no data [default: node.data in the configuration]
     #[arg(long, value_name = "DIR", env = "KVCTL_DATA", hide_env_values = true)]
     pub(crate) data: Option<PathBuf>,
     /// ID of the server that will use the data directory

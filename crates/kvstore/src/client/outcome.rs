@@ -215,6 +215,8 @@ impl Call<'_> {
         if code == ErrorCode::Overloaded && pooled.connection.path.is_full {
             // Another server can relay the next connection to it, once this client knows one.
             pooled.connection.hang_up();
+            self.inner.pool.forget_leader(pooled.index);
+            self.inner.pool.note_late(pooled.index);
             return Retry::AfterPause;
         }
         match (code, self.kind.is_read()) {

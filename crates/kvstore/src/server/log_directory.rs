@@ -136,18 +136,22 @@ fn follow_moved_log(link: &Path, directory: &Path) -> io::Result<()> {
             return relink(link, &wanted);
         }
         // A copy may lack entries that this server has acknowledged.
-        (Ok(_), _) => {
-            "is the log\nhint: move it there, and leave no copy behind; to copy a server, \
-            use `cp -aL` on its data directory instead"
-                .to_owned()
-        }
-        (Err(error), _) => format!("is unavailable: {error}\nhint: check that its disk is mounted"),
+        (Ok(current), _) => format!(
+            "{} is the log\nhint: move it there, and leave no copy behind; to copy a server, use \
+             `cp -aL` on its data directory instead",
+            current.display()
+        ),
+        (Err(error), _) => format!(
+            "{} is unavailable: {error}\nhint: check that its disk is mounted",
+            target.display()
+        ),
     };
-    Err(io::Error::other(format!("{} {problem}", target.display())))
+    Err(io::Error::other(problem))
 }
 
 /// Finds a log that was moved back into its data directory, as an operator of etcd does before
-/// dropping `--wal-dir`, and returns a warning if so. It fails unless exactly one log exists.
+/// dropping `--wal-dir`. It returns a warning if the log has moved or is still outside, and fails
+/// unless exactly one log exists.
 ///
 /// The link stays, because `LOG.owner` refers to it. Its new target is relative, so that a copy of
 /// the data directory uses its own log. If `data` is `member/kvctl`, etcd's `wal` is searched too.
@@ -176,9 +180,13 @@ pub(super) fn find_returned_log(
     let is_other =
         |log: &PathBuf| identity(&parent.join(log)).is_some_and(|it| Some(it) != current);
     let others = Vec::from_iter(places.map(|place| place.join(name)).filter(is_other));
-    let target = target.display();
+    let (is_outside, target) = (target.is_absolute(), target.display());
     let problem = match (current, others.as_slice()) {
-        (Some(_), []) => return Ok(None),
+        (Some(_), []) => {
+            return Ok(is_outside.then(|| {
+                format!("the log is still in {target}, although no setting names that directory")
+            }));
+        }
         (None, [log]) => {
             relink(&link, log)?;
             let log = link.canonicalize()?;
