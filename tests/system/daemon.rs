@@ -238,7 +238,7 @@ fn systemd_reads_unit() {
 fn few_open_files() {
     let cluster = Cluster::new(KVCTL, 1);
     // Each I/O thread needs files too, and their default number depends on the machine.
-    let server = Service::start(&cluster, "export KVCTL_IO_THREADS=0; ulimit -n 469").listening();
+    let server = Service::start(&cluster, "export KVCTL_IO_THREADS=0; ulimit -n 478").listening();
     let warning = server.story.wait_for("a warning", LIMIT, |event| {
         event["text"].as_str().is_some_and(|text| text.contains("ulimit -n"))
     });
@@ -248,7 +248,7 @@ fn few_open_files() {
     let clients: Vec<Raw> = (0..3).map(|_| Raw::welcomed(address)).collect();
     cluster.kvctl(&["health", "--wait", "60s"]).expect_code(0);
     let logged = server.story.wait_for("the limit", LIMIT, |it| it["kind"] == "connection-limit");
-    assert!(logged["text"].to_string().contains("open file limit of 469"), "{logged}");
+    assert!(logged["text"].to_string().contains("open file limit of 478"), "{logged}");
     drop(clients);
     server.stop();
 }

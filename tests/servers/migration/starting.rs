@@ -15,7 +15,6 @@ fn a_variable_that_would_protect_the_server_is_not_ignored() {
     machine.kvctl("KVCTL_AUDIT_FILE=x serve --id s1").expect_text(2, "[audit]");
     machine.kvctl("KVCTL_NODE_CLUSTER_EXISTS=true serve --id s1").expect_text(2, "[node]");
     machine.etcd(&format!("ETCD_TRUSTED_CA_FIL=x {flags}")).expect_text(1, "TRUSTED_CA_FILE");
-    machine.etcd(&format!("KVCTL_DATA=x {flags}")).expect_text(1, "--data-dir");
     let links = "KVCTL_HTTP_PORT=x KVCTL_TLS_SERVICE_HOST=x KVCTL_HTTP_PORT_2379_TCP_ADDR=x";
     machine.start(&format!("{links} {flags}")).ready().stop();
 }

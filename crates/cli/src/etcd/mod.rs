@@ -97,14 +97,6 @@ pub(crate) fn run(words: &[OsString]) -> Result<(), Failure> {
 fn read_settings(flags: Settings, warnings: &mut Vec<String>) -> Result<Settings, Failure> {
     let mut settings = policy::effective(flags, &Variables::new(std::env::vars_os()), warnings)?;
     settings.own = OwnSettings::read(std::env::vars_os(), warnings)?;
-    if std::env::var_os("KVCTL_DATA").is_some_and(|it| !it.is_empty())
-        && !settings.is_set("data-dir")
-    {
-        return Err(Failure::usage(
-            "KVCTL_DATA is set, but this server would use another directory",
-        )
-        .hint("name the data directory with --data-dir or ETCD_DATA_DIR"));
-    }
     Ok(settings)
 }
 

@@ -163,5 +163,9 @@ func (v variant) run(system cluster.System) (result string, err error) {
 	if system == cluster.Kvctl && !*quick && !*kubeadm && s.leaderPause >= pauseLimit {
 		return result, fmt.Errorf("writes paused for %v (limit %v)", s.leaderPause, pauseLimit)
 	}
+	if system != cluster.Kvctl && *scenario == "partition" {
+		// With etcd, so many requests fail that the controller manager may lose its lease.
+		return result, nil
+	}
 	return result, s.exited()
 }
