@@ -14,7 +14,7 @@ import (
 	"go.etcd.io/etcd/server/v3/embed"
 )
 
-// serverProcess has the members of embed.Etcd that RunEtcd uses.
+// serverProcess replaces embed.Etcd, and has the members that RunEtcd uses.
 type serverProcess struct {
 	Server    *serverProcess
 	endpoints []string

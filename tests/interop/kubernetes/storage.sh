@@ -11,8 +11,8 @@ copy_apiserver() {
     cp -R "$(go env GOMODCACHE)/k8s.io/apiserver@$version/." .
     chmod -R u+w .
     cp "$replacement" "$package/"
-    sed -i -e 's/embed\.StartEtcd(/startProcess(/' -e 's/"tcp", ":0"/"tcp", "127.0.0.1:0"/' \
-        "$package/test_server.go"
+    sed -i -e 's/embed\.StartEtcd(/startProcess(/' -e 's/\*embed\.Etcd$/*serverProcess/' \
+        -e 's/"tcp", ":0"/"tcp", "127.0.0.1:0"/' "$package/test_server.go"
     grep -q 'startProcess(' "$package/test_server.go"
 }
 
