@@ -226,7 +226,7 @@ with_static_program() {
     cd tests || return
     # shellcheck disable=SC2016 # The inner shell expands the arguments.
     unshare --mount sh -ec 'mount --bind "$1" "$2"; shift 2; exec "$@"' sh \
-        "$dist/kvctl" "$DEBUG/kvctl-under-test" "$suite" "${@:2}"
+        "$dist/bin/kvctl" "$DEBUG/kvctl-under-test" "$suite" "${@:2}"
 }
 
 # Runs the tests of real servers with the static program of the packages.

@@ -357,7 +357,8 @@ impl<'c> CommandLine<'c> {
 
     /// Whether the switch `--file` looks as if an operand other than the path were its value.
     fn has_file_before_key(&self) -> bool {
-        let is_switch = |at: &usize| self.words[at - 1] == (Role::Option, "--file".into());
+        let switch = (Role::Option, "--file".into());
+        let is_switch = |at: &usize| self.words.get(at - 1) == Some(&switch);
         matches!(self.path[..], ["set" | "cas"])
             && self.operands().iter().rev().skip(1).any(is_switch)
     }
