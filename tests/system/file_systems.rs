@@ -53,7 +53,7 @@ fn without_birth_times() {
             kill $server; wait $server; return ${result:-0}
         }
         with data set key value
-        if [ "$1" = upgraded ]; then rm disk/wal/*.inode; fi
+        if [ "$1" = upgraded ]; then rm disk/wal/*.inode; touch -d -1min disk/wal/*.owner; fi
         cp -a disk/data disk/copy && mv disk/data disk/original && mv disk/copy disk/data
         with data del key
         with original get key

@@ -180,7 +180,7 @@ fn failed_disk() {
     tracer.detach();
     assert!(!status.success(), "it must not end as if nothing was wrong: {status}");
     let told = cluster.server(&leader).events().lines().join("\n");
-    assert!(told.contains("Input/output error"), "{told}");
+    assert!(told.contains("(os error 5)"), "{told}");
     cluster.leader();
     let account = load.stop();
     assert!(account.refused.is_empty(), "{:?}", account.refused);

@@ -27,5 +27,6 @@ pub(super) fn snap() {
         site.sh(&format!("test -s m{number}/member/etcd/snap/db")).expect_code(0);
         *member = site.start("kvctl etcd", number);
     }
+    members[1].wait_for_text("ready to serve");
     site.expect(1, &Value::Null, "kvctl's");
 }

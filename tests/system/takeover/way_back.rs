@@ -113,7 +113,8 @@ pub(super) fn term() {
          --initial-cluster m0=http://{peer} --initial-advertise-peer-urls http://{peer}"
     );
     site.sh(&restore).expect_code(0);
-    let _server = site.start("kvctl etcd", 0);
+    let server = site.start("kvctl etcd", 0);
+    server.wait_for_text("ready to serve");
     let after = site.expect(0, &Value::Null, "value");
     let term = |header: &Value| header["raft_term"].as_str().unwrap().parse::<u64>().unwrap();
     assert_eq!(after["cluster_id"], before["cluster_id"]);

@@ -103,7 +103,10 @@ impl SharedLog {
         let recorded = fs::read_to_string(self.inode_file()).unwrap_or_default();
         match (recorded.split_once(' '), self.link_identity()) {
             // `chown` changes the time, and some file systems renumber their inodes when mounted.
-            (Some(recorded), Ok((inode, changed))) => recorded.0 != inode && recorded.1 != changed,
+            // A time in whole seconds may be that of a copy too.
+            (Some(recorded), Ok((inode, changed))) => {
+                recorded.0 != inode && (recorded.1 != changed || changed.ends_with(".000000000"))
+            }
             // The original link is older than the record of its owner.
             _ => match (self.owner_file.metadata(), self.link.symlink_metadata()) {
                 (Ok(owner), Ok(link)) => {
