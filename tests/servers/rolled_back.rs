@@ -71,7 +71,12 @@ fn wait_for_warning(cluster: &Cluster, id: &str, part: &str) {
 fn expect_rejoin(cluster: &mut Cluster, id: &str) {
     let is_final =
         |it: &Value| it["event"] == "members" && it["story"].to_string().contains("will replace");
-    cluster.server(id).events().wait_for("its replacement", LIMIT, is_final);
+    let events = cluster.server(id).events();
+    let begun = events.wait_for("its replacement", LIMIT, is_final)["time_ms"].as_u64();
+    // The member list may show three voters before the replacement is complete.
+    events.wait_for("its promotion", LIMIT, |it| {
+        it["event"] == "members" && it["time_ms"].as_u64() >= begun && !is_final(it)
+    });
     eventually("three voters", LIMIT, || {
         let list = cluster.kvctl(&["member", "list", "-o", "json"]);
         let list = (list.code == Some(0)).then_some(list.stdout)?;

@@ -105,8 +105,8 @@ fn values_are_quoted_as_in_a_shell_or_come_from_files() {
         ("--file 'my file'", "content"),
         ("@daily --literal", "@daily"),
     ] {
-        let run = txn(&cluster, &["-q"], format!("set k {typed}\nget k")).expect_code(0);
-        assert_eq!(run.stdout, format!("{value}\n"));
+        let run = txn(&cluster, &["-q", "--read-files"], format!("set k {typed}\nget k"));
+        assert_eq!(run.expect_code(0).stdout, format!("{value}\n"));
     }
     let bytes = json!({ "then": [
         { "op": "set", "key_hex": "ff00", "value_b64": "/wA=" },

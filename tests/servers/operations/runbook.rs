@@ -7,6 +7,7 @@ mod writer;
 use std::fs;
 use std::os::unix::fs::symlink;
 use std::path::PathBuf;
+use std::process::Command;
 
 use serde_json::Value;
 use tidy::repository;
@@ -108,7 +109,8 @@ fn a_rolling_restart_fails_no_write_and_never_stops_a_second_server() {
 fn an_upgrade_fails_no_write() {
     let directory = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
     let new = directory.path().join("kvctl");
-    fs::hard_link(KVCTL, &new).unwrap();
+    // A link is impossible if the static program is mounted over the one under test.
+    assert!(Command::new("cp").arg(KVCTL).arg(&new).status().unwrap().success());
     let site =
         Site::new(KVCTL, &std::env::var_os("UPGRADE_FROM").map_or(KVCTL.into(), PathBuf::from));
     site.deploy("");
