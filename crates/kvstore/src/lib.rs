@@ -82,7 +82,6 @@ pub mod comparison;
 pub mod config;
 #[doc(hidden)]
 pub mod diagnosis;
-#[cfg(feature = "server")]
 #[doc(hidden)]
 pub mod escape;
 #[cfg(feature = "server")]

@@ -184,8 +184,12 @@ def proxies_are_used_except_for_no_proxy():
         (secure, "socks5h://", china, b"backups.s3.cn-north-1.amazonaws.com.cn"),
     ]:
         proxy = Proxy(cloud.server_port)
-        result = reaches({**env, "AWS_CA_BUNDLE": "ca.crt", "HTTPS_PROXY": scheme + proxy.address})
+        variable = "HTTP_PROXY" if cloud is plain else "HTTPS_PROXY"
+        result = reaches({**env, "AWS_CA_BUNDLE": "ca.crt", variable: scheme + proxy.address})
         assert result is True and expected in proxy.requests[0], (result, proxy.requests)
+    proxy = Proxy(plain.server_port)
+    assert reaches({"AWS_ENDPOINT_URL": plain.url, "HTTPS_PROXY": proxy.address}) is True
+    assert not proxy.requests, proxy.requests
     for exception, is_proxied in [
         ("127.0.0.0/8", False),
         (plain.address, False),
