@@ -288,6 +288,10 @@ func (s *site) removeWithKubeadm() error {
 	if err := s.initPhases(cp3, nil, "kubeconfig kubelet"); err != nil {
 		return err
 	}
+	// It looks for the member only on a node that has this manifest. An empty one starts no Pod.
+	if err := s.run("touch cp3/kubernetes/manifests/kube-apiserver.yaml"); err != nil {
+		return err
+	}
 	// The command exits with code 0 even if it fails.
 	output, err := s.output("ssh cp3 kubeadm reset phase remove-etcd-member 2>&1")
 	if err == nil {
