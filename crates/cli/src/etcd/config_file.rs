@@ -9,7 +9,7 @@ use std::path::Path;
 use kvstore::config::{ConfigError, closest, read_text};
 
 use super::flags::{self, Flag, Kind};
-use super::policy::{is_default, is_in_effect, is_protection, is_typo};
+use super::policy::{is_default, is_missing, is_protection, is_typo};
 use super::settings::{Setting, Settings};
 use super::values::Value;
 use super::yaml::{self, Content, Node};
@@ -98,9 +98,7 @@ pub(super) fn parse(
     }
     let mut ignored = Vec::new();
     for Skipped { source, meant, failure } in file.skipped {
-        let is_missing =
-            |flag: Flag| !file.settings.is_set(flag.name) && !is_in_effect(flag, &file.settings);
-        if meant.is_some_and(|flag| is_protection(flag) && is_missing(flag)) {
+        if meant.is_some_and(|flag| is_protection(flag) && is_missing(flag, &file.settings)) {
             return Err(failure);
         }
         ignored.push(source);

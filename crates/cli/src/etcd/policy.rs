@@ -74,9 +74,8 @@ pub(super) fn effective(
 /// Fails if an unknown variable was probably meant to give a protection that the settings lack.
 fn refuse_misspelled(variable: &str, settings: &Settings) -> Result<(), Failure> {
     let key = variable.trim_start_matches("ETCD_").to_ascii_lowercase().replace('_', "-");
-    let is_missing = |flag: Flag| !settings.is_set(flag.name) && !is_in_effect(flag, settings);
     let meant = super::flags::all().find(|it| is_protection(*it) && is_typo(&key, it.name));
-    let Some(flag) = meant.filter(|it| is_missing(*it)) else { return Ok(()) };
+    let Some(flag) = meant.filter(|it| is_missing(*it, settings)) else { return Ok(()) };
     let name = flag.name.to_ascii_uppercase().replace('-', "_");
     Err(Failure::usage(format!("{variable} is not a setting of etcd"))
         .hint(format!("remove it, or rename it to ETCD_{name}")))
@@ -92,6 +91,11 @@ pub(super) fn is_typo(key: &str, flag: &str) -> bool {
 pub(super) fn is_protection(flag: Flag) -> bool {
     PROTECTIONS.contains(&flag.name)
         || matches!(flag.name, "auth-token" | "discovery-endpoints" | "host-whitelist")
+}
+
+/// Whether the settings have neither this flag nor its protection.
+pub(super) fn is_missing(flag: Flag, settings: &Settings) -> bool {
+    !settings.is_set(flag.name) && !is_in_effect(flag, settings)
 }
 
 /// Whether the settings give the protection of this flag, possibly through another flag.

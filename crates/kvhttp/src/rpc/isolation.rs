@@ -81,9 +81,9 @@ pub(crate) async fn refuse(
             let refusals = worker.shared.state::<Refusals>();
             match metadata.requires_leader {
                 true => {
-let is_one_call = refusals.is_one_call(message, metadata.timeout, handle.now());
-(Duration::ZERO, is_one_call)
-}
+                    let is_one_call = refusals.is_one_call(message, metadata.timeout, handle.now());
+                    (Duration::ZERO, is_one_call)
+                }
                 false if refusals.is_frequent(message) => (retry_delay, false),
                 false => (Duration::ZERO, false),
             }
