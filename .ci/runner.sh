@@ -135,7 +135,8 @@ run_stages() {
 start_in_background() {
     printf '%s\n' "$@" >>"$scheduled"
     (
-        niceness=19
+        # These stages may get no CPU time until the others have ended.
+        niceness=19 STAGE_SECONDS=$((2 * STAGE_SECONDS))
         for name in "$@"; do run_stage "$name"; done
     ) &
     background+=($!)

@@ -6,7 +6,8 @@
 RELEASE=d769e262
 SEED_STAGES=(seeds-{1..5})
 BUG_STAGES=(bugs-{1..8})
-# A stage should take at most 20 minutes on two cores. It is killed after an hour.
+# A stage should take at most 20 minutes on two cores. It is killed after an hour, or after two in
+# the background.
 export STAGE_SECONDS=3600
 
 # Only the seeds depend on the commit, so that successive commits explore different cases.

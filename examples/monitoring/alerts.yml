@@ -60,6 +60,14 @@ groups:
           summary: No job whose name starts with "kvctl" has a target, so no other alert can fire.
           runbook: docs/operating/MONITORING.md#prometheus
 
+      # The cause may be a disk that is not mounted, so every replacement deserves a look.
+      - alert: KvctlMemberReplaced
+        expr: sum by (job) (increase(kvctl_member_replacements_total{job=~"kvctl.*"}[1h])) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "The leader of {{ $labels.job }} has replaced a member that lost its data or moved."
+          runbook: docs/operating/OPERATIONS.md#replace-a-member
+
       # A rolling restart of five servers can change the leader five times.
       - alert: KvctlFrequentElections
         expr: |

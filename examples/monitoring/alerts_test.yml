@@ -100,6 +100,20 @@ tests:
                 No job whose name starts with "kvctl" has a target, so no other alert can fire.
               runbook: docs/operating/MONITORING.md#prometheus
 
+  - name: a replacement is reported for an hour
+    interval: 1m
+    input_series:
+      - {series: 'kvctl_member_replacements_total{job="kvctl", instance="a"}', values: 0x5 1x90}
+    alert_rule_test:
+      - eval_time: 10m
+        alertname: KvctlMemberReplaced
+        exp_alerts:
+          - exp_labels: {job: kvctl, severity: warning}
+            exp_annotations:
+              summary: The leader of kvctl has replaced a member that lost its data or moved.
+              runbook: docs/operating/OPERATIONS.md#replace-a-member
+      - {eval_time: 80m, alertname: KvctlMemberReplaced}
+
   - name: an election per minute is too frequent, but a rolling restart is not
     interval: 1m
     input_series:

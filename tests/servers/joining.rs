@@ -127,11 +127,12 @@ fn a_server_that_lost_its_disk_is_refused_and_then_replaced_by_itself() {
     cluster.start(&wiped);
     let event = cluster.server(&wiped).events().wait_for_event("joining", LIMIT);
     assert_eq!(event["place"], "other-disk");
-    assert!(story(&event).ends_with(&format!(" member replace {wiped}`")), "{event}");
-    wait_for_parts(&cluster, &wiped, &["voter", "joining"]);
+    assert!(story(&event).ends_with("until a leader replaces the member"), "{event}");
 
     // Whatever happens, it does not vote for what it forgot.
-    let told = cluster.server(&wiped).events().lines().join("\n");
+    let lines = cluster.server(&wiped).events().lines();
+    let told =
+        Vec::from_iter(lines.into_iter().take_while(|it| !it.contains("admitted"))).join("\n");
     assert!(!told.contains("\"vote\"") && !told.contains("recovered"), "{told}");
 
     cluster.kvctl(&["member", "replace", &wiped, "--timeout", "20s"]).expect_code(0);

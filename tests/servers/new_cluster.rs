@@ -68,7 +68,7 @@ fn one_that_lost_its_directory_is_told_how_it_comes_back() {
     cluster.start("s2");
     let told = cluster.server("s2").events().wait_for_event("joining", LIMIT);
     let told = told["story"].as_str().expect("a text").to_owned();
-    assert!(told.contains("member replace s2"), "{told}");
+    assert!(told.contains("mount it") && told.contains("leader replaces"), "{told}");
     cluster.kvctl(&["member", "replace", "s2"]).expect_code(0);
     cluster.wait_until_level(LIMIT);
 }

@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use serde_json::Value;
 use verify::cluster::{Cluster, Settings, eventually};
 
 const KVCTL: &str = env!("CARGO_BIN_EXE_kvctl-under-test");
@@ -26,24 +25,12 @@ fn set(cluster: &Cluster, value: &str) {
     cluster.kvctl(&["set", "key", value, "--timeout", "60s"]).expect_code(0);
 }
 
-/// Waits until a server has seen so many changes that record starts.
-fn wait_for_records(cluster: &Cluster, id: &str, members: &[&str]) {
-    cluster.server(id).events().wait_for("recorded starts", LIMIT, |event: &Value| {
-        let starts = event["starts"].to_string();
-        event["event"] == "members"
-            && event["outgoing"].as_array().is_some_and(Vec::is_empty)
-            && members.iter().all(|id| starts.contains(id))
-    });
-    cluster.wait_until_level(LIMIT);
-}
-
 #[test]
 fn a_member_with_a_closed_port_serves_and_keeps_the_quorum() {
     let mut cluster = restarted_with(|cluster| cluster.close_port("s3", &["s1", "s2"]));
     eventually("a warning", LIMIT, || {
         cluster.kvctl(&["status"]).stderr.contains("s3 cannot be reached at").then_some(())
     });
-    wait_for_records(&cluster, "s3", &["s3"]);
     for id in ["s1", "s2"] {
         cluster.server_mut(id).kill();
         set(&cluster, id);
@@ -53,10 +40,30 @@ fn a_member_with_a_closed_port_serves_and_keeps_the_quorum() {
 }
 
 #[test]
+fn a_member_that_restarts_behind_a_closed_port_counts_while_another_is_down() {
+    let mut cluster = restarted_with(|cluster| cluster.close_port("s3", &["s1", "s2"]));
+    cluster.server_mut("s1").kill();
+    cluster.server_mut("s3").kill();
+    cluster.start("s3");
+    set(&cluster, "without s1");
+}
+
+#[test]
+fn a_port_that_was_closed_once_does_not_keep_a_lost_member_from_returning() {
+    let mut cluster = restarted_with(|cluster| cluster.close_port("s3", &["s1", "s2"]));
+    crate::healing::expect_return(&mut cluster, "s1", |cluster| {
+        cluster.server_mut("s3").stop();
+        cluster.close_port("s3", &[]);
+        cluster.server("s1").wipe();
+        cluster.start("s3");
+    });
+    assert_eq!(cluster.kvctl(&["get", "key"]).expect_code(0).stdout, "second\n");
+}
+
+#[test]
 fn a_member_that_cannot_dial_serves_and_keeps_the_quorum() {
     let mut cluster =
         restarted_with(|it| ["s1", "s2"].iter().for_each(|id| it.close_port(id, &["s3"])));
-    wait_for_records(&cluster, "s3", &["s1", "s2"]);
     cluster.server_mut("s1").kill();
     set(&cluster, "without s1");
 }

@@ -143,6 +143,7 @@ fn the_last_of_three_serves_all_it_had_and_grows_and_the_others_are_refused() {
 #[test]
 fn a_damaged_survivor_says_what_it_lost_and_serves_what_is_left() {
     let mut cluster = filled();
+    cluster.turn_off_auto_replace();
     cluster.kill_all();
     let data = data_of(&cluster, "s1");
     fs::remove_file(data.join("identity")).expect("it is there");

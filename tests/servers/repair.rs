@@ -187,6 +187,7 @@ fn a_server_without_anybody_to_ask_says_so_and_serves_nothing() {
 #[test]
 fn a_damaged_directory_is_lost_history_and_says_how_to_come_back() {
     let mut cluster = filled();
+    cluster.turn_off_auto_replace();
     let damaged = cluster.follower();
     cluster.server_mut(&damaged).stop();
     let data = data_of(&cluster, &damaged);
@@ -204,4 +205,10 @@ fn a_damaged_directory_is_lost_history_and_says_how_to_come_back() {
     }
     assert!(fs::read(&victim.file).unwrap() == left, "what is left is not touched");
     cluster.kvctl(&["set", "key-after", "1"]).expect_code(0);
+}
+
+/// Flips a bit in the directory of the batch with the third entry from the end of the log.
+pub(crate) fn damage_a_header(data: &Path) {
+    let victim = entries(data).into_iter().nth_back(2).unwrap();
+    flip(&victim.file, victim.batch + 32);
 }

@@ -68,6 +68,8 @@ pub(crate) struct CommandContext {
     servers: Vec<ServerAddress>,
     /// The configuration file that lists them; `None` where it was not asked.
     file: Option<PathBuf>,
+    /// The file that `--config` or the environment names, even if endpoints override it.
+    named_file: Option<PathBuf>,
     cluster: Option<String>,
     redirect: Redirect,
     timeout: Duration,
@@ -104,6 +106,7 @@ impl CommandContext {
             fences: Vec::new(),
             servers,
             file,
+            named_file: global.config.clone(),
             cluster,
             redirect,
             timeout: global.timeout,
@@ -239,6 +242,11 @@ impl CommandContext {
     /// The configuration file that lists those servers, if there is one.
     pub(crate) fn file(&self) -> Option<&Path> {
         self.file.as_deref()
+    }
+
+    /// The configuration file, also if the servers were named by endpoints.
+    pub(crate) fn any_file(&self) -> Option<&Path> {
+        self.file().or(self.named_file.as_deref())
     }
 
     /// The ids of the servers, as far as they are known without asking.

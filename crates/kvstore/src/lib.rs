@@ -41,7 +41,8 @@
 //! 2. `wire`: frames and messages.
 //! 3. `service`: what a server does with a request, including forwarding it to the leader.
 //! 4. `frontend`: client connections, I/O threads and watches.
-//! 5. `peer_identity`: whether a server accepts the messages of another.
+//! 5. `peer_identity` and `membership`: whether a server accepts the messages of another, and how a
+//!    server that has lost its place gets it back.
 //! 6. `server`: the event loop that joins the service, the peers and the replica.
 //! 7. `client`: the transport below [`Client`], which finds the leader and retries safely.
 //! 8. `config`: the file that servers and clients share.
@@ -107,6 +108,9 @@ mod inline;
 pub mod leader;
 #[cfg(feature = "service")]
 mod machine;
+#[cfg(feature = "service")]
+#[doc(hidden)]
+pub mod membership;
 #[doc(hidden)]
 pub mod memory_limit;
 #[cfg(feature = "service")]

@@ -118,6 +118,12 @@ impl BootstrapRunner {
         self.bootstrap.step()
     }
 
+    /// See [`Bootstrap::sees_two_clusters`].
+    #[must_use]
+    pub fn sees_two_clusters(&self) -> bool {
+        self.bootstrap.sees_two_clusters()
+    }
+
     /// The data directory.
     #[must_use]
     pub fn data_dir(&self) -> &DataDir {

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 
-use crate::node::{Change, Envelope, Event, Member, NodeId, Payload, ReadId, Start, Term};
+use crate::node::{Change, Envelope, Event, Member, NodeId, Payload, ReadId, Term};
 use crate::replica::{
     Completion, Fatal, Job, JobDone, Replica, SnapshotEnvelope, SnapshotEvent, Token, Transport,
 };
@@ -43,9 +43,6 @@ pub enum Input {
     /// This member has restarted, and no more messages from its previous process will arrive; see
     /// [`Node::on_restarted`](crate::node::Node::on_restarted).
     Restarted(Member),
-    /// The following messages of this member come from this start; see
-    /// [`Node::on_start`](crate::node::Node::on_start).
-    Started(Member, Start),
 }
 
 impl Input {
@@ -229,7 +226,6 @@ impl<M: StateMachine> Driver<M> {
                 Input::TransferToAny(token) => self.replica.transfer_to_any(token),
                 Input::LeaderCrashed(leader, term) => self.replica.on_leader_crashed(leader, term),
                 Input::Restarted(member) => self.replica.on_restarted(member),
-                Input::Started(member, start) => self.replica.on_start(member, start),
             }
         }
         let mut has_more = self.replica.run_once(transport)?;

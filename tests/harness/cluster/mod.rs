@@ -173,6 +173,13 @@ impl Cluster {
         std::fs::rename(&next, &self.config).expect("a configuration can be replaced");
     }
 
+    /// Makes a damaged server exit at its next start, instead of waiting to be replaced.
+    pub fn turn_off_auto_replace(&self) {
+        let text = std::fs::read_to_string(&self.config).expect("a configuration");
+        let text = text.replace("[node]\n", "[node]\nauto_replace = false\n");
+        std::fs::write(&self.config, text).expect("a configuration can be written");
+    }
+
     /// From now on servers are started, and commands run, with another program.
     pub fn use_program(&mut self, program: &str) {
         program.clone_into(&mut self.program);

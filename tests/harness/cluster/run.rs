@@ -88,7 +88,11 @@ pub fn expect_refusal(code: i32, mut command: impl FnMut() -> Run) -> Run {
 pub fn clean_command(program: &str) -> Command {
     static SIGNALS: Once = Once::new();
     SIGNALS.call_once(pass_on_no_ignored_signal);
-    let mut command = Command::new(program);
+    // If a test sets `PATH` for a bare name, std copies this whole process with `fork`, which takes
+    // far longer than `posix_spawn`.
+    let is_shell = matches!(program, "sh" | "bash");
+    let mut command =
+        Command::new(if is_shell { format!("/bin/{program}") } else { program.into() });
     for (name, _) in std::env::vars_os() {
         if name.to_string_lossy().starts_with("KVCTL_") && name != "KVCTL_IO_THREADS" {
             command.env_remove(name);

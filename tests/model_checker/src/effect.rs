@@ -41,7 +41,7 @@ pub(super) fn may_matter(
     let may_learn_term = sender.floor < bounds.last_term;
     match &letter.envelope.message {
         // Counted by a candidate of that very term.
-        Message::VoteGranted | Message::VoteGrantedIfUnanimous | Message::VoteRefused => {
+        Message::VoteGranted | Message::VoteRefused => {
             receiver.floor < term || may_be(receiver, term, &[RoleName::Candidate])
         }
         // For a leader of that very term.
@@ -64,22 +64,16 @@ pub(super) fn may_matter(
             !(is_over || is_spent) || may_learn_term
         }
         Message::TimeoutNow { .. }
-        | Message::StartRequest { .. }
         | Message::Priority { .. }
         | Message::ReadIndexResponse { .. } => !is_over,
         Message::PreVoteRequest { campaign, .. } => {
             may_be_won(sender, *campaign, bounds) || may_learn_term
         }
-        Message::PreVoteGranted { campaign } | Message::PreVoteGrantedIfUnanimous { campaign } => {
-            may_be_won(receiver, *campaign, bounds)
-        }
+        Message::PreVoteGranted { campaign } => may_be_won(receiver, *campaign, bounds),
         Message::PreVoteRefused { campaign } => {
             receiver.floor < term || may_be_won(receiver, *campaign, bounds)
         }
-        Message::RepairRequest { .. }
-        | Message::RepairResponse { .. }
-        | Message::DialsRequest
-        | Message::Dialed { .. } => true,
+        Message::RepairRequest { .. } | Message::RepairResponse { .. } => true,
     }
 }
 

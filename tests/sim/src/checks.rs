@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use kvstore::membership::Cause;
 use kvstore::store::{Action, Applied, Store};
 use model::InlineStore;
 use raft::node::{
@@ -93,12 +94,12 @@ pub(super) struct Checks {
     /// How many connections of old servers were refused because the level had risen.
     pub(super) old_servers_refused: u64,
     pub(super) undialed_starts: u64,
-    pub(super) start_records: u64,
     pub(super) priority_transfers: u64,
     pub(super) power_cuts_before_a_sync: u64,
     pub(super) reported_rollbacks: u64,
-    unreported_rollbacks: u64,
-    pub(super) rejoins: u64,
+    /// The automatic replacements of empty, moved and rolled-back members.
+    replacements: [u64; 3],
+    pub(super) unanimous_elections: u64,
     /// How often a cluster at rest had its level, and a history within its limits.
     pub(super) maintained: u64,
     /// How often somebody spoke who must not be listened to.
@@ -236,11 +237,11 @@ impl Checks {
         self.durable_prefix.on_end_lost(member, last);
     }
 
-    /// A member whose log reached `last` continues with an older copy of its disk.
-    pub(super) fn on_rolled_back(&mut self, member: Member, last: Index) {
-        self.unreported_rollbacks += 1;
-        self.on_end_lost(member, last);
-        self.progress.forget(member);
+    /// A leader has begun to replace a member by itself.
+    pub(super) fn on_replacement(&mut self, cause: Cause) {
+        let kinds = [Cause::Empty, Cause::Moved, Cause::RolledBack];
+        self.replacements
+            [kinds.iter().position(|it| *it == cause).expect("no other is simulated")] += 1;
     }
 
     /// A server hears that another one has started again.
@@ -258,11 +259,6 @@ impl Checks {
         self.switches.judge(self.lost_logs.on_spoken((*from, *to), *term, message))?;
         let result = match message {
             Message::VoteGranted => self.progress.on_vote(*from, *term, *to),
-            Message::VoteGrantedIfUnanimous => {
-                self.progress.on_conditional_vote(*from, *term, *to);
-                Ok(())
-            }
-            // Its own vote is told with the request for those of others.
             Message::VoteRequest { .. } => self.progress.on_vote(*from, *term, *from),
             Message::Append { previous, entries, .. } => {
                 self.configurations.on_sent(entries);
@@ -366,7 +362,7 @@ impl Checks {
     }
 
     /// How often each case of levels, transactions and history came about.
-    pub(super) fn store_counts(&self) -> [(&'static str, u64); 44] {
+    pub(super) fn store_counts(&self) -> [(&'static str, u64); 45] {
         let (Checks { levels, past, retention, .. }, model) = (self, self.model.counts);
         [
             ("store_follows_the_model", model.commands),
@@ -379,12 +375,13 @@ impl Checks {
             ("level_too_low", self.level_refusals),
             ("old_server_is_not_let_in", self.old_servers_refused),
             ("start_is_heard_without_a_dial", self.undialed_starts),
-            ("start_is_recorded", self.start_records),
             ("transfer_for_a_priority", self.priority_transfers),
             ("power_cut_loses_applied_entries", self.power_cuts_before_a_sync),
             ("rollback_is_reported", self.reported_rollbacks),
-            ("rollback_is_not_reported", self.unreported_rollbacks),
-            ("member_rejoins_by_itself", self.rejoins),
+            ("empty_member_is_replaced", self.replacements[0]),
+            ("moved_member_is_replaced", self.replacements[1]),
+            ("rolled_back_member_is_replaced", self.replacements[2]),
+            ("all_voters_elect_unanimously", self.unanimous_elections),
             ("snapshot_of_version_1", levels.base_snapshots),
             ("snapshot_of_the_previous_release", levels.old_snapshots),
             ("snapshot_of_the_latest_version", levels.latest_snapshots),

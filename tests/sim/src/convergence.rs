@@ -1,6 +1,6 @@
 //! How a run ends. First, faults stop for a quorum, chosen at random, while all others are dead or
-//! cut off: it must come to rest alone, and serve. Then everybody is healed, and must come to the
-//! same state and serve; and a cold start of all must lead to that state again.
+//! cut off, and closed dials stay closed: it must come to rest alone, and serve. Then all servers
+//! are healed, and must replace the lost members, reach the same state and serve. A cold start of all must lead to that state again.
 
 use kvstore::store::Store;
 use model::InlineStore;
@@ -46,7 +46,6 @@ impl World {
             self.await_claims()?;
             self.settle_budget();
         }
-        self.open_dials()?;
         let quorum = self.choose_quorum();
         let now = self.now();
         self.trace.tell(now, || format!("calm for {quorum:?} alone"));
@@ -79,47 +78,6 @@ impl World {
         self.start_cold(&all)?;
         self.check_service("everybody after a cold start", &all)?;
         self.await_watchers()
-    }
-
-    /// With all servers running, closed dials must not keep the cluster from serving. Once they are
-    /// open, every start must count again.
-    fn open_dials(&mut self) -> Result<(), Broken> {
-        const WHO: &str = "everybody with closed dials";
-        if self.plan.closed_dials == 0 {
-            return Ok(());
-        }
-        let all: Vec<usize> = (0..self.servers.len()).collect();
-        if self.may_lack_trusted_quorum() {
-            self.plan.closed_dials = 0;
-        }
-        self.come_to_rest(WHO, &all)?;
-        self.empty_quota(WHO, &all)?;
-        self.check_service(WHO, &all)?;
-        self.plan.closed_dials = 0;
-        let mut deadline = LivenessDeadline::new(self.now(), REST_MAX);
-        while self.has_exclusive_start() {
-            if deadline.has_passed(self) {
-                return Err(Broken::new("liveness", "a dialed start stays exclusive"));
-            }
-            // Only the dial of another server ends the exclusive record of a leader.
-            let leader = self.leader().and_then(|it| Some((it, self.servers[it].node()?)));
-            if let Some((leader, node)) = leader
-                && node
-                    .configuration()
-                    .starts()
-                    .iter()
-                    .any(|it| it.is_exclusive && it.member == node.me())
-            {
-                self.transfer_to_any(leader)?;
-            }
-            let until = self.now() + SECOND;
-            while self.now() < until {
-                self.step()?;
-            }
-        }
-        self.come_to_rest(WHO, &all)?;
-        self.settle_budget();
-        Ok(())
     }
 
     /// Counts a quorum that has served, but could not have if reservations were voters.
@@ -183,6 +141,7 @@ impl World {
     /// Everybody comes back. Those that were damaged start again, and so find out.
     fn heal_all(&mut self) -> Result<(), Broken> {
         self.network.mend_all();
+        self.plan.closed_dials = 0;
         let damaged: Vec<Member> = self.budget.damaged().collect();
         for server in 0..self.servers.len() {
             self.servers[server].is_held_down = false;
@@ -408,19 +367,20 @@ impl World {
     }
 
     fn is_at_rest(&self, servers: &[usize]) -> bool {
-        let Some(node) = self.leader_among(servers).and_then(Server::node) else { return false };
+        let Some(leader) = self.leader_among(servers) else { return false };
+        let Some(node) = leader.node() else { return false };
         let (all, listed) = (node.commit(), node.configuration());
         let has_all = |server: &Server| {
             server.process.as_ref().is_some_and(|process| {
                 let node = process.node();
-                let is_busy = process.owes_answers() || node.awaits_record();
-                node.applied() == all && node.damaged() == 0 && !is_busy
+                node.applied() == all && node.damaged() == 0 && !process.owes_answers()
             })
         };
         let mut counting = servers.iter().filter(|server| self.counts(listed, **server));
         self.clients.iter().all(super::client::Client::is_idle)
             && all == node.last().index
             && !listed.is_joint()
+            && !self.awaits_replacement(leader, servers)
             && counting.all(|server| has_all(&self.servers[*server]))
     }
 

@@ -200,7 +200,7 @@ impl World {
         let term = host.node.map_or(Term(0), |node| node.term());
         let message =
             PeerMessage::Raft { to: host.recipient(), term, message: Message::VoteGranted };
-        let decision = host.decide(known_peers, peer_epochs, &copy, &message);
+        let decision = host.decide(known_peers, peer_epochs, &copy, &message, |_| false);
         known_peers.forget_learned_addresses(&host, |_| true);
         let is_refused = match &decision {
             Ok(Decision::Accept) => false,

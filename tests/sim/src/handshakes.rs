@@ -21,7 +21,6 @@ use super::happening::Happening;
 use super::network::{self, ConnectionKey, Purpose, Up};
 use super::plan::FaultKind;
 use super::rng::RandomExt;
-use super::server::address;
 use super::wire::accepted_damage;
 use super::world::World;
 
@@ -58,7 +57,12 @@ impl World {
         let Some(host) = it.host() else { return false };
         // One that is to be taken in was told where the others listen.
         let was_told = it.joins && it.entrance.is_some();
-        was_told || it.known_peers.peers(&host).iter().any(|dialed| dialed.address == address(to))
+        was_told
+            || it
+                .known_peers
+                .peers(&host)
+                .iter()
+                .any(|dialed| dialed.address == self.servers[to].address)
     }
 
     /// A server dials all that it knows and has no connection to.
@@ -132,14 +136,13 @@ impl World {
     /// Both sides say who they are, and judge it. `None` if nobody answers, or either objects.
     fn shake_hands(&mut self, way: ConnectionKey) -> Result<Option<Up>, Broken> {
         let ((from, to), purpose) = way;
-        let is_open = !self.network.is_cut((from, to))
-            && !self.network.is_cut((to, from))
-            && !self.is_dial_closed((from, to));
-        let answers = self.servers[to].busy_until <= self.now() && self.servers[to].is_up();
-        let Some(caller) = self.servers[from].host().filter(|_| is_open && answers) else {
+        let Some(caller) = self.servers[from].host().filter(|_| self.can_dial((from, to))) else {
             return Ok(None);
         };
-        let dialed = ServerAddr { id: self.servers[to].member().id, address: address(to) };
+        let dialed = ServerAddr {
+            id: self.servers[to].member().id,
+            address: self.servers[to].address.clone(),
+        };
         let (me, hello) = (caller.me, caller.hello_to(Some(&dialed)));
         let role = match purpose {
             Purpose::Raft => Role::Peer(hello),
@@ -161,7 +164,10 @@ impl World {
         let Some((mut caller, welcome)) = self.answer_hello(to, &hello, version)? else {
             return Ok(None);
         };
-        caller.is_duplex = purpose == Purpose::Raft && self.plan.closed_dials != 0;
+        let it = &self.servers[from];
+        caller.is_duplex = purpose == Purpose::Raft
+            && self.plan.closed_dials != 0
+            && it.own().is_some_and(|own| it.membership.may_count_undialed(&own));
         assert!(caller.member == me, "a server is taken for who it says that it is");
         let Some(host) = self.take_welcome(from, &dialed, &welcome)? else { return Ok(None) };
         let (caller, host, life) = (Rc::new(caller), Rc::new(host), self.servers[to].life);
@@ -232,10 +238,8 @@ impl World {
             return Ok(None);
         };
         match known_peers.record_dial(&host, peer_epochs, &peer, &dialed.address) {
-            Ok(EpochCheck::Current) => {}
-            Ok(EpochCheck::Restarted) => {
-                self.checks.on_restart_seen(self.servers[server].member(), peer.member);
-                self.hand_in(server, Input::Restarted(peer.member))?;
+            Ok(EpochCheck::Current | EpochCheck::Restarted) => {
+                self.report_changed_processes(server)?
             }
             Ok(EpochCheck::RolledBack { .. } | EpochCheck::Implausible { .. }) => {
                 return Err(taken_for_a_copy(peer.member, peer.epoch));
@@ -243,6 +247,15 @@ impl World {
             Err(error) => return self.on_fatal(server, error).map(|()| None),
         }
         Ok(Some(peer))
+    }
+
+    /// Tells a node for which members another process speaks now.
+    pub(super) fn report_changed_processes(&mut self, server: usize) -> Result<(), Broken> {
+        while let Some(member) = self.servers[server].known_peers.take_changed_process() {
+            self.checks.on_restart_seen(self.servers[server].member(), member);
+            self.hand_in(server, Input::Restarted(member))?;
+        }
+        Ok(())
     }
 
     /// A bit of a frame flips, if chance has it so.
@@ -308,7 +321,9 @@ impl World {
             let it = &world.servers[server];
             it.host().is_some_and(|host| it.known_peers.is_verified(host.cluster_id, &caller))
         };
-        if !is_verified(self) {
+        let it = &self.servers[server];
+        let place = it.host().and_then(|host| it.known_peers.address_to_verify(&host, &caller));
+        if place.is_some_and(|place| place.address == self.servers[from].address) {
             self.shake_hands(((server, from), Purpose::Raft))?;
         }
         if is_verified(self) {

@@ -12,16 +12,19 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 
-use kvstore::peer_identity::{KnownPeers, LocalServer, PeerSession, RejoinStep};
+use kvstore::membership::{self, Membership, Others, Own, commands_after_rollback};
+use kvstore::peer_identity::LocalServer;
 use kvstore::service::Machine;
 use kvstore::store::command::Command;
 use kvstore::store::{Action, Condition, FeatureLevel, Operation, Revision, Store, StoreLimits};
 use kvstore::wire::handshake::Timing;
-use raft::bootstrap::InitialCluster;
+use raft::bootstrap::{InitialCluster, ServerAddr};
 use raft::driver::{Driver, Input};
-use raft::node::{Boot, Config, Configuration, Member, Node, RoleName, Term, Voter, majority};
+use raft::node::{
+    Boot, Change, Config, Configuration, Incarnation, Member, Node, RoleName, Term, Voter, majority,
+};
 use raft::replica::{Replica, Token};
-use raft::storage::{BootId, DataDir, DirEpoch};
+use raft::storage::{BootId, DataDir, DirEpoch, SuccessionCause};
 use wal::sim_disk::{Random, SimDisk};
 
 use crate::check::Broken;
@@ -37,9 +40,8 @@ const NOTHING_REUSED: &str = "no revision or term is used again";
 /// One in so many seeds has this rollback after its cluster has run.
 const EVERY_SEEDS: u64 = 8;
 
-/// The server's timeouts in `server/peer/rollback.rs`, and how often it takes a step.
-const SILENT_TICKS_MIN: u64 = 500;
-const ELECTION_TICKS_MAX: u64 = 2000;
+/// How long the voters wait before they give up their incarnations, and how often each takes a step.
+const WAIT_TICKS: u64 = 700;
 const STEP_TICKS: u64 = 30;
 
 const PATIENCE_TICKS: u64 = 20_000;
@@ -60,10 +62,10 @@ impl Checks {
 struct Process {
     driver: Driver<Machine>,
     data_dir: DataDir,
-    peers: KnownPeers,
+    address: String,
+    membership: Membership,
     inbox: Vec<Input>,
-    led_at: u64,
-    electing_since: Option<u64>,
+    started: u64,
 }
 
 impl Process {
@@ -75,33 +77,20 @@ impl Process {
         self.driver.replica().machine().expect("no snapshot is damaged").store()
     }
 
-    fn reincarnate(&mut self, random: u64) {
-        let incarnation = self.node().me().incarnation.after_rollback(random);
-        self.data_dir.reincarnate(incarnation).expect("the disk works");
-        self.driver.replica_mut().reincarnate(incarnation);
-    }
-
-    /// Dials the running servers, and decides as the server does.
-    fn rejoin_step(&mut self, running: &[Member], applicants: &[Member]) -> Option<RejoinStep> {
-        let (level, node) = (self.store().level(), self.driver.replica().node());
-        let local = LocalServer {
-            me: node.me(),
+    fn own(&self) -> Own<'_> {
+        let server = LocalServer {
+            me: self.node().me(),
             epoch: EPOCH,
             cluster: "sim",
             cluster_id: CLUSTER,
-            node: Some(node),
+            node: Some(self.node()),
             initial_servers: &[],
             join_targets: &[],
             timing: Timing { heartbeat_ms: 100, election_min_ms: 1000, election_max_ms: 2000 },
-            level,
+            level: self.store().level(),
         };
-        for member in running.iter().filter(|it| **it != local.me) {
-            let mut peer = PeerSession::new(*member, EPOCH, CLUSTER);
-            peer.level = FeatureLevel::SUPPORTED;
-            let (epochs, at) = (self.data_dir.peer_epochs_mut(), address(number_of(member.id)));
-            self.peers.record_dial(&local, epochs, &peer, &at).expect("the disk works");
-        }
-        local.rejoin_step(&self.peers, applicants)
+        let predecessor = self.data_dir.identity().previous;
+        Own { server, address: &self.address, predecessor, damaged: None, sees_two_clusters: false }
     }
 }
 
@@ -165,8 +154,8 @@ impl Scenario {
             self.stop(server);
             if is_reported {
                 let mut data_dir = open(&self.disks[server], name_of(server));
-                let next = data_dir.identity().member.incarnation.after_rollback(self.rng.draw());
-                data_dir.reincarnate(next).expect("the disk works");
+                let next = Incarnation(self.rng.draw());
+                data_dir.reincarnate(next, SuccessionCause::Rollback).expect("the disk works");
             }
         }
         self.return_with_a_late_voter()?;
@@ -195,7 +184,7 @@ impl Scenario {
         (0..count).filter(|it| *it != late).for_each(|server| self.start(server));
         self.leaders.clear();
         self.has_faults = true;
-        self.pass(2 * SILENT_TICKS_MIN)?;
+        self.pass(2 * WAIT_TICKS)?;
         if let Some(leader) = self.leaders.values().next() {
             return Err(Broken::new(
                 NEEDS_ALL,
@@ -203,7 +192,7 @@ impl Scenario {
             ));
         }
         self.start(late);
-        self.pass(4 * SILENT_TICKS_MIN)?;
+        self.pass(4 * WAIT_TICKS)?;
         self.has_faults = false;
         Ok(())
     }
@@ -235,9 +224,9 @@ impl Scenario {
         let clock = move || -> Duration { TICK * (ticks.load(Relaxed) - started) as u32 };
         let driver = Driver::new(replica.expect("it starts"), TICK, Arc::new(clock));
         self.processes.iter_mut().flatten().for_each(|it| it.inbox.push(Input::Restarted(member)));
-        let (peers, inbox, electing_since) = Default::default();
+        let (address, (membership, inbox)) = (address(server), Default::default());
         self.processes[server] =
-            Some(Process { driver, data_dir, peers, inbox, led_at: started, electing_since });
+            Some(Process { driver, data_dir, address, membership, inbox, started });
     }
 
     fn stop(&mut self, server: usize) {
@@ -327,41 +316,47 @@ impl Scenario {
         }
     }
 
-    /// What `continue_rejoin` does in a server.
+    /// Runs the state machine of a server, and executes its actions.
     fn take_step(&mut self, server: usize) {
-        let running = Vec::from_iter(self.running().map(|it| it.node().me()));
-        let is_unlisted = |it: &&Process| !it.node().configuration().contains(it.node().me());
-        let applicants =
-            Vec::from_iter(self.running().filter(is_unlisted).map(|it| it.node().me()));
+        let at = |number| ServerAddr { id: name_of(number), address: address(number) };
+        let all = Vec::from_iter((0..self.disks.len()).map(at));
+        let standings = Vec::from_iter(self.running().map(|it| it.membership.standing(&it.own())));
         let (now, random) = (self.now(), self.rng.draw());
         let Some(process) = &mut self.processes[server] else { return };
-        if process.node().leader().is_some() {
-            process.led_at = now;
-        }
-        let may_act =
-            process.node().role() == RoleName::Leader || now - process.led_at > SILENT_TICKS_MIN;
-        let electing_since = process.electing_since.take();
-        match process.rejoin_step(&running, &applicants).filter(|_| may_act) {
-            Some(RejoinStep::Replace(member)) => {
-                process.driver.replica_mut().replace_incarnation(member);
-            }
-            Some(RejoinStep::Reincarnate) => process.reincarnate(random),
-            Some(RejoinStep::Elect(_))
-                if electing_since.is_some_and(|it| now - it > ELECTION_TICKS_MAX) =>
-            {
-                process.reincarnate(random);
-            }
-            Some(RejoinStep::Elect(voters)) => {
-                process.electing_since = electing_since.or(Some(now));
+        let uptime = TICK * (now - process.started) as u32;
+        let others = Others { peers: &Default::default(), configured: &all, applicants: &all };
+        let mut machine = std::mem::take(&mut process.membership);
+        for action in machine.step(&process.own(), &others, uptime) {
+            let (replica, data_dir) = (process.driver.replica_mut(), &mut process.data_dir);
+            match action {
+                membership::Action::Probe(address) => {
+                    let standing = standings.iter().find(|it| it.address == address);
+                    machine.on_probed(&address, standing.cloned(), uptime);
+                }
+                membership::Action::Reincarnate(cause) => {
+                    data_dir.reincarnate(Incarnation(random), cause).expect("the disk works");
+                    replica.reincarnate(Incarnation(random));
+                }
+                membership::Action::ForgetPredecessor => {
+                    data_dir.forget_previous_incarnation().expect("the disk works");
+                }
+                membership::Action::Replace { member, address, .. } => {
+                    replica.begin_unreported(&Change::Replace { old: member.id, member, address });
+                }
+                membership::Action::Elect(voters, SuccessionCause::Move) => {
+                    replica.set_replacements(voters);
+                }
                 // The clock supplies the term and the revision.
-                let (term, commands) = (Term(now), RejoinStep::first_commands(Revision(100 * now)));
-                process
-                    .driver
-                    .replica_mut()
-                    .set_replacements_after_rollback(voters, term, commands);
+                membership::Action::Elect(voters, SuccessionCause::Rollback) => {
+                    let commands = commands_after_rollback(Revision(100 * now));
+                    replica.set_replacements_after_rollback(voters, Term(now), commands);
+                }
+                membership::Action::RefuseFork(leader) => replica.refuse_fork(leader),
+                // This network delivers the messages of every server, without connections.
+                _ => {}
             }
-            Some(RejoinStep::Alone | RejoinStep::Await(_) | RejoinStep::Held(_)) | None => {}
         }
+        process.membership = machine;
     }
 }
 

@@ -1,15 +1,11 @@
 //! Runs in which some servers cannot dial others. Frames still travel both ways on a connection
-//! that the other side has made. The dials stay closed until the cluster has served without faults.
+//! that the other side has made. The dials stay closed until a quorum has served alone.
 
-use kvstore::store::FeatureLevel;
-use raft::driver::Input;
-use raft::node::{Member, Voter};
 use wal::sim_disk::Random;
 
 use super::network::{ConnectionKey, Path, Purpose};
-use super::plan::{FaultKind, NEVER, Plan, SERVERS_MAX};
+use super::plan::{Plan, SERVERS_MAX};
 use super::rng::RandomExt;
-use super::server::number_of;
 use super::world::World;
 use crate::check::Broken;
 
@@ -33,17 +29,20 @@ pub(super) fn plan_closed_dials(plan: &mut Plan, rng: &mut Random) {
             _ => bit(inward),
         };
     }
-    // A member that counts only once it is recorded leaves no reserve for a lost one.
-    plan.store.member_changes_every = NEVER;
-    if shape == 0 || shape == 1 && rng.permille(500) {
-        plan.rollback_permille = 700;
-        plan.faults.turn_off(FaultKind::Membership);
-    }
 }
 
 impl World {
     pub(super) fn is_dial_closed(&self, path: Path) -> bool {
         self.plan.closed_dials & bit(path) != 0
+    }
+
+    /// Whether a dial would reach a server that responds.
+    pub(super) fn can_dial(&self, (from, to): Path) -> bool {
+        !self.network.is_cut((from, to))
+            && !self.network.is_cut((to, from))
+            && !self.is_dial_closed((from, to))
+            && self.servers[to].busy_until <= self.now()
+            && self.servers[to].is_up()
     }
 
     /// Whether the leader and a new member cannot connect: the leader cannot dial it, its log is
@@ -57,22 +56,6 @@ impl World {
             let knows_leader = is_configured || self.seeks(server, leader);
             is_empty && !knows_leader && self.is_dial_closed((leader, server))
         })
-    }
-
-    /// Whether a change to a single voter is unfinished, and an old voter cannot dial that one. The
-    /// old voter may have the longest log, but must not trust a vote that could come from a copy,
-    /// because the original could be leading alone.
-    pub(super) fn may_lack_trusted_quorum(&self) -> bool {
-        self.budget.in_force().any(|members| {
-            let [only] = members.voters() else { return false };
-            let path = |old: &Voter| (number_of(old.member.id), number_of(only.member.id));
-            members.outgoing().iter().any(|old| self.is_dial_closed(path(old)))
-        })
-    }
-
-    /// Whether no other server can dial this one.
-    pub(super) fn is_port_closed(&self, server: usize) -> bool {
-        self.others(server).all(|other| self.is_dial_closed((other, server)))
     }
 
     /// The connection that `to` has made, if `from` must send on it.
@@ -112,48 +95,15 @@ impl World {
             return Ok(false);
         };
         let has_rival = self.network.up(((server, from), Purpose::Raft)).is_some();
-        let Some((host, epochs, known)) = self.servers[server].local_and_peers() else {
+        let Some((host, _, known)) = self.servers[server].local_and_peers() else {
             return Ok(false);
         };
         let address = known.address_to_verify(&host, &caller).filter(|_| !has_rival);
-        if !address.is_some_and(|at| known.admit_undialed(&host, epochs, &caller, &at.address)) {
+        if !address.is_some_and(|at| known.admit_undialed(&host, &caller, &at.address)) {
             return Ok(false);
         }
         self.checks.undialed_starts += 1;
+        self.report_changed_processes(server)?;
         self.send_bootstrap_status(server, from).map(|()| true)
-    }
-
-    /// Tells a node from which starts the following messages come.
-    pub(super) fn report_starts(&mut self, server: usize) {
-        let it = &mut self.servers[server];
-        while let Some(process) = &mut it.process
-            && let Some((member, start)) = it.known_peers.take_new_start()
-        {
-            process.inbox.push(Input::Started(member, start));
-        }
-    }
-
-    pub(super) fn record_starts(&mut self) {
-        for server in 0..self.servers.len() {
-            if let Some(process) = &mut self.servers[server].process
-                && process.level() >= FeatureLevel::FENCES
-                && process.driver.replica_mut().record_starts()
-            {
-                self.checks.start_records += 1;
-                self.wake(server);
-            }
-        }
-    }
-
-    /// Whether a server lists a start that keeps all others of its member from counting.
-    pub(super) fn has_exclusive_start(&self) -> bool {
-        let Some(leader) = self.leader().and_then(|it| self.servers[it].node()) else {
-            return true;
-        };
-        let is_running = |member: Member| self.servers.iter().any(|it| it.member() == member);
-        // Only another leader ends the record of this one, and a sole voter has no successor.
-        let can_end = |member| member != leader.me() || leader.configuration().voters().len() > 1;
-        let mut starts = leader.configuration().starts().iter();
-        starts.any(|it| it.is_exclusive && is_running(it.member) && can_end(it.member))
     }
 }

@@ -3,7 +3,7 @@
 //! with an empty directory, to be taken in again.
 
 use raft::driver::Input;
-use raft::node::{Change, Configuration, ConfigurationParts, Member, NodeId, Voter};
+use raft::node::{Change, Configuration, Member, NodeId};
 use raft::replica::Token;
 use wal::sim_disk::Random;
 
@@ -13,7 +13,7 @@ use super::agenda::{MILLISECOND, SECOND};
 use super::happening::Happening;
 use super::plan::FaultKind;
 use super::rng::{RandomExt, Single};
-use super::server::{Server, address, number_of};
+use super::server::number_of;
 use super::world::World;
 
 /// Between two looks at the cluster.
@@ -65,11 +65,9 @@ impl World {
         self.plan_in(LOOK_EVERY, Happening::Look);
         (0..self.servers.len()).try_for_each(|server| self.check_log(server))?;
         self.settle_budget();
-        self.set_replacements()?;
         self.verify_silent_callers();
-        self.record_starts();
         self.set_priorities();
-        self.rejoin()?;
+        self.step_memberships()?;
         if self.has_no_faults {
             return Ok(());
         }
@@ -85,7 +83,7 @@ impl World {
             let is_refused = self.budget.is_lost(member) && !it.is_up();
             let has_left = it.process.is_some()
                 && !self.budget.contains(member)
-                && it.process.as_ref().is_some_and(|process| process.former().is_none())
+                && !it.requests_to_join()
                 && !self.checks.reservations.is_claiming(member)
                 && self.rng.operator.permille(200);
             if is_refused || has_left {
@@ -105,7 +103,9 @@ impl World {
         let old =
             process.joiners.values().copied().find(|it| self.servers[number_of(it.id)].is_old);
         match old.filter(|_| !has_learner) {
-            Some(member) => self.ask(leader, Change::AddLearner { member, address: of(member) }),
+            Some(member) => {
+                self.ask(leader, Change::AddLearner { member, address: self.address_of(member) })
+            }
             None => Ok(()),
         }
     }
@@ -133,9 +133,10 @@ impl World {
         self.plan_in(EXCHANGE_MICROS, Happening::Start(server));
     }
 
-    /// A member whose promises are forgotten is replaced by its next life, once that waits.
+    /// An operator sometimes replaces a lost member before the leader does so by itself.
     fn replace_a_lost_one(&mut self) -> Result<(), Broken> {
-        let Some(leader) = self.leader() else { return Ok(()) };
+        let leader = self.leader().filter(|_| self.rng.operator.permille(300));
+        let Some(leader) = leader else { return Ok(()) };
         let Some(process) = &self.servers[leader].process else { return Ok(()) };
         let configuration = process.node().configuration();
         let lost = configuration.members().find(|member| {
@@ -144,7 +145,8 @@ impl World {
         match lost {
             Some(lost) => {
                 let member = process.joiners[&lost.id];
-                let change = Change::Replace { old: lost.id, member, address: of(member) };
+                let change =
+                    Change::Replace { old: lost.id, member, address: self.address_of(member) };
                 self.ask(leader, change)
             }
             None => Ok(()),
@@ -223,8 +225,10 @@ impl World {
         }
         let names = [server as u64, self.now().0, 0];
         match self.rng.single(Single::Move, names).below(4) {
-            // Addresses never change here, so a move would look like a rollback.
-            _ if self.plan.rollback_permille > 0 => self.exchange_disk(server),
+            // A server that has moved must be dialed, and a rolled-back one must not move.
+            _ if self.plan.rollback_permille | self.plan.closed_dials != 0 => {
+                self.exchange_disk(server)
+            }
             0 => self.exchange_disk(server),
             1 => self.move_server(server)?,
             _ => return self.move_all(),
@@ -236,11 +240,24 @@ impl World {
     pub(super) fn move_all(&mut self) -> Result<bool, Broken> {
         // A restored cluster that waits would refuse to replace its moved learners.
         let is_plain = self.plan.closed_dials | self.plan.rollback_permille == 0;
-        if !is_plain || !self.may_all_move() || self.checks.reservations.awaits_voters() {
+        if !is_plain
+            || self.has_old_servers()
+            || !self.may_all_move()
+            || self.checks.reservations.awaits_voters()
+        {
             return Ok(false);
         }
         (0..self.servers.len()).try_for_each(|server| self.move_server(server))?;
         Ok(true)
+    }
+
+    /// The previous release sends no standing, so servers do not move during an upgrade.
+    pub(super) fn has_old_servers(&self) -> bool {
+        self.servers.iter().any(|server| server.is_old)
+    }
+
+    fn address_of(&self, member: Member) -> String {
+        self.servers[number_of(member.id)].address.clone()
     }
 
     /// All voters run, and nothing is wrong with any of them.
@@ -255,68 +272,18 @@ impl World {
         self.budget.in_force().all(|it| !it.is_joint() && it.members().all(is_well))
     }
 
-    /// A server has moved: it takes another incarnation.
+    /// A server is restarted at another address.
     fn move_server(&mut self, server: usize) -> Result<(), Broken> {
         let member = self.servers[server].member();
         let is_well = self.budget.contains(member) && !self.budget.is_harmed(member);
-        if self.servers[server].process.is_none() || !is_well {
-            return Ok(());
-        }
-        // Its power may have gone since its last turn.
-        self.servers[server].disk.clear_faults();
-        if self.servers[server].disk.disk().list().is_err() {
+        if self.servers[server].process.is_none() || !is_well || self.has_old_servers() {
             return Ok(());
         }
         let now = self.now();
         self.trace.tell(now, || format!("s{} has moved", server + 1));
         self.budget.lose(member);
-        self.servers[server].reincarnate();
-        self.checks.client_urls.on_moved(member, self.servers[server].member());
-        self.close_all_of(server)?;
-        self.dial_all_of(server);
-        self.wake(server);
-        Ok(())
-    }
-
-    /// Where every voter has taken another incarnation, each of these hears of the others.
-    fn set_replacements(&mut self) -> Result<(), Broken> {
-        for server in 0..self.servers.len() {
-            let Some(process) = &self.servers[server].process else { continue };
-            let configuration = process.node().configuration();
-            let replacement = |voter: &Voter| {
-                let other = self.servers[number_of(voter.member.id)].process.as_ref()?;
-                let (member, former) = (other.node().me(), other.former()?);
-                (former == voter.member).then(|| Voter { member, address: of(member) })
-            };
-            let voters: Option<Vec<Voter>> = configuration.voting().map(replacement).collect();
-            let Some(voters) = voters.filter(|them| !them.is_empty()) else { continue };
-            let learners = configuration.learners().to_vec();
-            let parts = ConfigurationParts { voters, outgoing: Vec::new(), learners };
-            let Ok(replacements) = Configuration::from_parts(parts) else { continue };
-            if let Some(process) = &mut self.servers[server].process {
-                process.driver.replica_mut().set_replacements(replacements.clone());
-            }
-            self.learn_replacements(server, &replacements);
-            // A real server reads the voters from the newest log, because its own may lack some.
-            let last = |it: &Server| it.node().map(|node| (node.last().term, node.last().index));
-            if self.servers.iter().all(|other| last(other) <= last(&self.servers[server])) {
-                for voter in replacements.voters() {
-                    self.learn_replacements(number_of(voter.member.id), &replacements);
-                }
-            }
-        }
-        Ok(())
-    }
-
-    fn learn_replacements(&mut self, server: usize, replacements: &Configuration) {
-        let it = &mut self.servers[server];
-        for Voter { member, address } in replacements.voters() {
-            if *member != it.member() {
-                it.known_peers.add_address(*member, address);
-            }
-        }
-        self.follow_new_addresses(server);
-        self.follow_peers(server);
+        self.servers[server].address = format!("127.1.0.1:{}", self.now().0 * 16 + server as u64);
+        self.kill(server)
     }
 
     pub(super) fn choose_change(&mut self, leader: usize, wanted: ChangeKind) -> Option<Change> {
@@ -330,17 +297,17 @@ impl World {
         let learner = any(configuration.learners().iter().map(|it| it.member).collect());
         match wanted {
             ChangeKind::Voter => {
-                waits.map(|member| Change::AddVoter { member, address: of(member) })
+                waits.map(|member| Change::AddVoter { member, address: self.address_of(member) })
             }
             ChangeKind::Learner => {
-                waits.map(|member| Change::AddLearner { member, address: of(member) })
+                waits.map(|member| Change::AddLearner { member, address: self.address_of(member) })
             }
             ChangeKind::Promotion => learner.map(|learner| Change::Promote(learner.id)),
             ChangeKind::NoLeader => Some(Change::Remove(process.node().me().id)),
             ChangeKind::NoMember => voter.or(learner).map(|gone| Change::Remove(gone.id)),
             ChangeKind::Replacement => {
                 let member = waits?;
-                Some(Change::Replace { old: voter?.id, member, address: of(member) })
+                Some(Change::Replace { old: voter?.id, member, address: self.address_of(member) })
             }
         }
     }
@@ -385,8 +352,4 @@ impl super::budget::Budget {
         let voters = configuration.voters().iter().map(|voter| voter.member);
         self.leaves_most_of(voters.filter(|voter| Some(voter.id) != gone), None)
     }
-}
-
-fn of(member: Member) -> String {
-    address(number_of(member.id))
 }

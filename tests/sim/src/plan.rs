@@ -519,10 +519,6 @@ impl FaultPlan {
         }
     }
 
-    pub(super) fn turn_off(&mut self, kind: FaultKind) {
-        self.every[kind as usize] = None;
-    }
-
     /// Between two faults of this kind, on average; `None` if it does not happen.
     pub(super) fn every(&self, kind: FaultKind) -> Option<u64> {
         self.every[kind as usize]

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use kvstore::leader::maintenance::Maintenance;
+use kvstore::membership::Membership;
 use kvstore::peer_identity::{KnownPeers, LocalServer};
 use kvstore::service::Service;
 use kvstore::store::{FeatureLevel, Store, View};
@@ -20,7 +21,9 @@ use raft::bootstrap::{
 use raft::driver::{Driver, Input};
 use raft::node::{Config, Incarnation, Index, Member, Node, NodeId, ReadId, RoleName, Term};
 use raft::replica::{DiskTimer, Fatal, Job, Replica, Token};
-use raft::storage::{DataDir, DirEpoch, LogIo, LogOptions, PeerEpochs, Preallocation, WriteMode};
+use raft::storage::{
+    DataDir, DirEpoch, LogIo, LogOptions, PeerEpochs, Preallocation, SuccessionCause, WriteMode,
+};
 use wal::sim_disk::{OperationKind, SimDisk};
 
 use crate::check::levels::OLD_LEVEL;
@@ -31,6 +34,7 @@ use super::clock::ServerClock;
 use super::exit::StartError;
 use super::history::Values;
 use super::host::Waiter;
+pub(super) use super::names::{address, name_of, number_of};
 use super::network::Outbox;
 use super::plan::Plan;
 use super::recording_store::RecordingStore;
@@ -71,7 +75,7 @@ pub(super) struct Server {
     pub(super) is_old: bool,
     /// The feature level that it holds.
     pub(super) hold: Option<FeatureLevel>,
-    address: String,
+    pub(super) address: String,
     /// The servers that found the cluster, as its configuration file says.
     initial_servers: Vec<ServerAddr>,
     /// The members of a cluster that may take it in, as it was told.
@@ -87,6 +91,9 @@ pub(super) struct Server {
     pub(super) entrance: Option<Box<BootstrapRunner>>,
     /// The others that this process has met.
     pub(super) known_peers: KnownPeers,
+    pub(super) membership: Membership,
+    /// When this process started, by its clock.
+    pub(super) started: Duration,
     /// Counts its processes: what was planned for an earlier one does not concern a later one.
     pub(super) life: u64,
     /// Its process stands still until then, whatever comes.
@@ -130,7 +137,7 @@ pub(super) struct Scanning {
 
 /// What runs.
 pub(super) struct Process {
-    data_dir: DataDir,
+    pub(super) data_dir: DataDir,
     cluster_id: [u8; 16],
     pub(super) driver: Driver<RecordingStore>,
     pub(super) inbox: Vec<Input>,
@@ -176,13 +183,6 @@ impl Process {
     /// What its cluster was founded with.
     pub(super) fn initial_cluster(&self) -> Option<&InitialCluster> {
         self.data_dir.initial_cluster()
-    }
-
-    /// Its previous incarnation, if the log does not list the present one.
-    pub(super) fn former(&self) -> Option<Member> {
-        let (me, incarnation) = (self.node().me(), self.data_dir.identity().previous?);
-        let is_listed = self.node().configuration().contains(me);
-        (!is_listed).then_some(Member { incarnation, ..me })
     }
 
     pub(super) fn leads(&self) -> bool {
@@ -271,6 +271,8 @@ impl Server {
             process: None,
             entrance: None,
             known_peers: KnownPeers::default(),
+            membership: Membership::default(),
+            started: Duration::ZERO,
             life: 0,
             busy_until: Moment(0),
             is_held_down: false,
@@ -307,16 +309,14 @@ impl Server {
         self.incarnation.0 += LIVES_APART;
         self.disk_number = self.incarnation.0.into();
         (self.joins, self.has_entered) = (true, false);
-        self.is_short_of_space = false;
+        (self.address, self.is_short_of_space) = (address(self.number), false);
     }
 
     /// It takes another incarnation and keeps its disk, if it runs as a member.
-    pub(super) fn reincarnate(&mut self) {
+    pub(super) fn reincarnate(&mut self, cause: SuccessionCause) {
         let Some(process) = &mut self.process else { return };
         let incarnation = Incarnation(self.incarnation.0 + LIVES_APART);
-        // What goes wrong with this write goes wrong with any other.
-        self.disk.clear_faults();
-        process.data_dir.reincarnate(incarnation).expect("its disk works");
+        process.data_dir.reincarnate(incarnation, cause).expect("its disk works");
         process.driver.replica_mut().reincarnate(incarnation);
         self.incarnation = incarnation;
     }
@@ -371,7 +371,7 @@ impl Server {
             return Some(entrance.bootstrap_status());
         }
         let process = self.process.as_ref()?;
-        if process.former().is_some_and(|former| process.node().configuration().contains(former)) {
+        if self.requests_to_join() {
             return Some(BootstrapStatus::Joining { address: self.address.clone() });
         }
         let initial_cluster = process.initial_cluster()?.clone();
@@ -390,6 +390,7 @@ impl Server {
         self.clock.show(now);
         let Member { id, incarnation } = self.member();
         self.known_peers = KnownPeers::with_hold(Some(self.level_max()));
+        (self.membership, self.started) = (Membership::default(), self.clock.read(now));
         self.initial_servers = if self.joins { Vec::new() } else { initial_servers.to_vec() };
         self.join_targets = Vec::new();
         // An empty directory draws who it is, and every one a nonce for this start.
@@ -448,7 +449,6 @@ impl Server {
         let loaded = self.value_reads.as_server(load);
         let loaded = loaded.map_err(StartError::DataDir)?;
         let mut config = Config::new(data_dir.identity().member, data_dir.identity().boot);
-        config.nonce = data_dir.identity().nonce;
         config.priority_wait_timeouts = 1; // Few runs are calm for longer.
         plan.limits.apply_to(&mut config);
         let replica = Replica::new(config, loaded, seed);
@@ -578,22 +578,6 @@ impl<'a> Settings<'a> {
 fn epoch_of(data_dir: &DataDir, node: Option<&Node>) -> DirEpoch {
     let term = node.map_or(Term(0), Node::durable_term);
     DirEpoch { boot_id: data_dir.identity().boot_id(), term }
-}
-
-/// Where a server listens.
-pub(super) fn address(number: usize) -> String {
-    format!("127.0.0.1:{}", number + 1)
-}
-
-/// What a server is called.
-pub(super) fn name_of(number: usize) -> NodeId {
-    NodeId::new(&format!("s{}", number + 1)).expect("a letter and a number")
-}
-
-/// Which server a name belongs to.
-pub(super) fn number_of(id: NodeId) -> usize {
-    let number: usize = id.as_str()[1..].parse().expect("a name that was given here");
-    number - 1
 }
 
 /// How long a process that died takes to come back, at least.

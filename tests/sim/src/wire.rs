@@ -287,11 +287,13 @@ impl World {
         if !is_life && matches!(message, PeerMessage::BootstrapStatus(_)) {
             return Ok(());
         }
+        let dialed = |other| Some(self.network.up(((to, other), Purpose::Raft))?.host.member);
+        let reached = Vec::from_iter(self.others(to).filter_map(dialed));
         let Some((local, epochs, known_peers)) = self.servers[to].local_and_peers() else {
             return Ok(());
         };
         let (sender, me) = (peer.member, local.me);
-        match local.decide(known_peers, epochs, peer, &message) {
+        match local.decide(known_peers, epochs, peer, &message, |it| reached.contains(&it)) {
             Ok(Decision::Accept) if !is_life => {
                 let what = format!("{me} takes what an earlier life of it was told");
                 return Err(Broken::new("a message is for one life", what));
@@ -314,7 +316,6 @@ impl World {
                 if self.servers[to].entrance.is_some() && !self.admit(to, peer, &message)? {
                     return Ok(());
                 }
-                self.report_starts(to);
                 self.hand_in(to, Input::Message(Envelope { from: sender, to: me, term, message }))
             }
             PeerMessage::Snapshot { snapshot, message, .. } => {

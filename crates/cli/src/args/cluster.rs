@@ -87,6 +87,23 @@ pub(crate) enum MemberCommand {
     Remove(RemoveArgs),
     /// Replace a member with a new server in a single membership change
     Replace(ReplaceArgs),
+    /// Make the members equal to the servers of the configuration file
+    Sync(SyncArgs),
+}
+
+/// The arguments of `member sync`.
+#[derive(Clone, Debug, Args)]
+#[command(
+    long_about = "Make the members equal to the servers of the configuration file.\n\nIt shows its \
+                  plan, adds the servers that the cluster lacks, and then removes the members that \
+                  the file lacks. New servers must be running with empty data directories. It keeps \
+                  a quorum, promotes no learner that was added with --learner, and can be repeated.",
+    after_help = "Examples:\n  kvctl member sync --dry-run\n  kvctl member sync --yes"
+)]
+pub(crate) struct SyncArgs {
+    /// Show the plan, and change nothing
+    #[arg(long)]
+    pub(crate) dry_run: bool,
 }
 
 /// `member add`.

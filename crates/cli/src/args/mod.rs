@@ -44,7 +44,7 @@ pub(crate) use cert::{CertArgs, CertCommand, CertFileArgs, IssueArgs};
 pub(crate) use clients::{QuotaArgs, QuotaCommand, TopArgs};
 pub(crate) use cluster::{
     AddArgs, HealthArgs, LeaderArgs, LeaderCommand, MemberArgs, MemberCommand, RemoveArgs,
-    ReplaceArgs, SupportBundleArgs, TransferArgs,
+    ReplaceArgs, SupportBundleArgs, SyncArgs, TransferArgs,
 };
 pub(crate) use commands::{
     BenchArgs, BenchOperation, BenchTarget, CasArgs, CompletionsArgs, DelArgs, DemoArgs, EtcdArgs,

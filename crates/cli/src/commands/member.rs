@@ -1,6 +1,9 @@
 //! `member`: who belongs to the cluster, and changing that. A change that a new server is to vote
 //! by is followed until it does.
 
+mod already;
+mod sync;
+
 use std::io::{self, Write};
 use std::time::Instant;
 
@@ -249,6 +252,7 @@ pub(crate) async fn run(context: &CommandContext, args: MemberArgs) -> Result<()
         }
         MemberCommand::Remove(args) => remove(context, args).await,
         MemberCommand::Replace(args) => replace(context, args).await,
+        MemberCommand::Sync(args) => sync::run(context, args).await,
     }
 }
 
@@ -332,8 +336,9 @@ async fn ask_if_it_is_needed(context: &CommandContext, id: &str) -> Result<(), F
 
 /// Has the leader carry out a change. A user who hears nothing is told where to look.
 async fn change(context: &CommandContext, change: MemberChange) -> Result<(), Failure> {
-    match context.client().cluster().change_members(change).await {
+    match context.client().cluster().change_members(change.clone()).await {
         Ok(_) => Ok(()),
+        Err(_) if already::holds(context, &change).await => Ok(()),
         Err(error) if error.kind() == ErrorKind::Unknown => {
             Err(Failure::from(error)
                 .hint("check whether the change was applied: kvctl member list"))
@@ -342,9 +347,14 @@ async fn change(context: &CommandContext, change: MemberChange) -> Result<(), Fa
     }
 }
 
+async fn until_it_votes(context: &CommandContext, id: &str) -> Result<(), Failure> {
+    wait_for_promotion(context, id).await?;
+    done(context, id, "is now a voter").await
+}
+
 /// Follows a server until it votes, telling how far it is. It may take as long as it needs, but
 /// something must move.
-async fn until_it_votes(context: &CommandContext, id: &str) -> Result<(), Failure> {
+async fn wait_for_promotion(context: &CommandContext, id: &str) -> Result<(), Failure> {
     let (mut seen, mut moved) = (None, Instant::now());
     loop {
         if let Ok(Source { report, is_leader: true, .. }) = find(context).await {
@@ -359,7 +369,7 @@ async fn until_it_votes(context: &CommandContext, id: &str) -> Result<(), Failur
                         (seen, moved) = (progress, Instant::now());
                     }
                 }
-                PromotionProgress::Votes => return done(context, id, "is now a voter").await,
+                PromotionProgress::Votes => return Ok(()),
                 PromotionProgress::Unsettled => {}
                 PromotionProgress::Gone => {
                     let gone = format!("{id} was removed before it became a voter");

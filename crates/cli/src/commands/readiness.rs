@@ -29,6 +29,6 @@ async fn is_ready(handle: &Handle) -> bool {
     let needs = (Consistency::Linearizable, FeatureLevel::ETCD);
     handle.read(Caller::Anonymous, needs, Scope::Public, REQUEST_TIMEOUT).await.is_ok() && {
         let report = handle.cluster(Caller::Server, Consistency::Stale, REQUEST_TIMEOUT).await;
-        report.is_ok_and(|report| report.is_published && !report.awaits_record)
+        report.is_ok_and(|report| report.is_published)
     }
 }

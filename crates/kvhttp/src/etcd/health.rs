@@ -85,10 +85,6 @@ async fn diagnose(call: &Call, query: &str) -> Result<(), String> {
     if let Some(name) = alarms.find(|name| !has(&format!("exclude={name}"))) {
         return Err(format!("ALARM {name}"));
     }
-    // A rolling restart must not stop the next member yet.
-    if report.awaits_record && !is_local {
-        return Err("A NEW START IS NOT RECORDED".to_owned());
-    }
     // Clients replace their endpoints with the member list, so it must name every healthy server.
     match report.is_published || is_local {
         true => Ok(()),

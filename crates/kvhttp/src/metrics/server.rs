@@ -26,6 +26,8 @@ pub(super) fn encode(out: &mut Families<'_>, metrics: &ServerMetrics) -> fmt::Re
     out.one("kvctl_feature_level", "The applied feature level.", Gauge(metrics.level.0.into()))?;
     let is_held = Sample::flag(metrics.level_hold.is_some());
     out.one("kvctl_feature_level_held", "Whether this server holds the feature level.", is_held)?;
+    let help = "Replacements of members that this server has begun by itself, as the leader.";
+    out.one("kvctl_member_replacements", help, Counter(metrics.counters.member_replacements))?;
     etcd_identity(out, metrics)?;
     raft(out, &metrics.raft, &metrics.counters)?;
     latency(out, &metrics.counters)?;

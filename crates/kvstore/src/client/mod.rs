@@ -77,7 +77,5 @@ pub use status::{ClusterStatus, ServerStatus};
 pub(crate) use options::{RetryLimit, Settings};
 pub(crate) use requests::found_by_get;
 pub(crate) use scan::{KeyStream, ScanError, ScannedKeys};
-#[cfg(feature = "server")]
-pub(crate) use security::Security;
 pub(crate) use tls_sources::{PemSource, TlsSources};
 pub(crate) use transport::Transport;

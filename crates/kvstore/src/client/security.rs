@@ -26,12 +26,6 @@ pub(crate) struct Security {
 }
 
 impl Security {
-    /// Uses a fixed TLS configuration, for a server that acts as a client.
-    #[cfg(feature = "server")]
-    pub(crate) fn with_connector(config: Arc<rustls::ClientConfig>) -> Security {
-        Security { tls: Some(Arc::new(Connector::fixed(config))), ..Security::default() }
-    }
-
     /// Whether the connections use TLS.
     pub(crate) fn has_tls(&self) -> bool {
         #[cfg(feature = "tls")]

@@ -15,7 +15,7 @@ pub(super) struct Connector {
 /// The latest valid configuration, and the files from which it was built.
 #[derive(Clone)]
 struct Loaded {
-    files: Option<Arc<Files>>,
+    files: Arc<Files>,
     config: Arc<ClientConfig>,
 }
 
@@ -32,15 +32,8 @@ impl Connector {
     /// Reads and checks the certificates.
     pub(super) fn load(sources: TlsSources) -> Result<Connector, String> {
         let files = Files::read(&sources, None).map_err(|error| error.to_string())?;
-        let loaded = Loaded { config: files.config()?, files: Some(Arc::new(files)) };
+        let loaded = Loaded { config: files.config()?, files: Arc::new(files) };
         Ok(Connector { sources, loaded: Mutex::new(loaded) })
-    }
-
-    /// A connector whose configuration never changes.
-    #[cfg(feature = "server")]
-    pub(super) fn fixed(config: Arc<ClientConfig>) -> Connector {
-        let loaded = Mutex::new(Loaded { files: None, config });
-        Connector { sources: TlsSources::default(), loaded }
     }
 
     /// The configuration for a new connection. The files are compared by content, which costs
@@ -48,8 +41,7 @@ impl Connector {
     /// configuration in use, because a rotation replaces a certificate and its key in two steps.
     pub(super) fn current(&self) -> Arc<ClientConfig> {
         let lock = || self.loaded.lock().unwrap_or_else(PoisonError::into_inner);
-        let Loaded { files, config } = lock().clone();
-        let Some(previous) = files else { return config };
+        let Loaded { files: previous, config } = lock().clone();
         let reloaded = match Files::read(&self.sources, Some(&previous)) {
             Ok(files) if files == *previous => return config,
             Ok(files) => files.config().map(|config| (files, config)),
@@ -57,7 +49,7 @@ impl Connector {
         };
         match reloaded {
             Ok((files, config)) => {
-                *lock() = Loaded { files: Some(Arc::new(files)), config: Arc::clone(&config) };
+                *lock() = Loaded { files: Arc::new(files), config: Arc::clone(&config) };
                 report!(INFO, "reloaded the certificates");
                 config
             }

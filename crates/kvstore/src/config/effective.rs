@@ -105,6 +105,7 @@ impl Settings<'_> {
         self.add("node.cluster_exists", node.cluster_exists);
         let majority_after = node.bootstrap_majority_after.map(Time);
         self.add_optional("node.bootstrap_majority_after", majority_after);
+        self.add("node.auto_replace", node.auto_replace);
         self.add("node.exit_when_removed", node.exit_when_removed);
         self.add("node.clients_at_addr", node.clients_at_addr);
         self.add("node.priority", node.priority);

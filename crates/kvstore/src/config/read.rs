@@ -47,10 +47,11 @@ const SERVER_KEYS: [&str; 9] = [
     "metrics_listen",
     "priority",
 ];
-const NODE_KEYS: [&str; 14] = [
+const NODE_KEYS: [&str; 15] = [
     "data",
     "cluster_exists",
     "bootstrap_majority_after",
+    "auto_replace",
     "exit_when_removed",
     "clients_at_addr",
     "priority",
@@ -224,6 +225,7 @@ fn node_options(node: &Table<'_>) -> Result<NodeOptions, ConfigError> {
         priority: servers::priority(node)?.unwrap_or(defaults.priority),
         io_threads: node.number("io_threads", 0..=IO_THREADS_MAX)?,
         bootstrap_majority_after: node.duration("bootstrap_majority_after")?,
+        auto_replace: node.flag("auto_replace")?.unwrap_or(true),
         exit_when_removed: node.flag("exit_when_removed")?.unwrap_or(false),
         clients_at_addr: node.flag("clients_at_addr")?.unwrap_or(true),
         slow_request: node.duration("slow_request")?.unwrap_or(defaults.slow_request),

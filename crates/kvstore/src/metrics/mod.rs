@@ -130,6 +130,8 @@ pub struct Counters {
     pub transfers: BTreeMap<NodeId, SnapshotTransfers>,
     /// How often this server has learned of a new leader.
     pub leader_changes: u64,
+    /// The replacements of members that this server has begun by itself, as the leader.
+    pub member_replacements: u64,
     /// The time to write and sync one batch of the log.
     pub log_writes: Histogram,
     /// The time to write one snapshot.

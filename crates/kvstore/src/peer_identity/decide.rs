@@ -4,6 +4,7 @@
 use std::io;
 
 use raft::bootstrap::{BootstrapStatus, ServerAddr};
+use raft::node::Member;
 use raft::storage::PeerEpochs;
 
 use super::{KnownPeers, LocalServer, PeerSession};
@@ -28,6 +29,7 @@ pub enum Decision {
 impl LocalServer<'_> {
     /// Decides whether a message that came over the connection of `peer` counts. A term in which a
     /// member speaks for the first time in its present start is recorded durably before.
+    /// `reaches` says whether this server has an open connection to a member.
     ///
     /// # Errors
     /// The own disk failed. That says nothing of the peer: this server must stop.
@@ -37,9 +39,17 @@ impl LocalServer<'_> {
         epochs: &mut PeerEpochs,
         peer: &PeerSession,
         message: &PeerMessage,
+        reaches: impl Fn(Member) -> bool,
     ) -> io::Result<Decision> {
         if let Some(decision) = self.reject_sender(known_peers, epochs, peer) {
             return Ok(decision);
+        }
+        let speaks_as_member = !matches!(
+            message,
+            PeerMessage::BootstrapStatus(status) if !matches!(status, BootstrapStatus::Member(_))
+        );
+        if speaks_as_member && known_peers.is_false_successor(self, peer.member, reaches) {
+            return Ok(Decision::Ignore);
         }
         if !self.counts_unverified(message)
             && let Some(address) = known_peers.address_to_verify(self, peer)

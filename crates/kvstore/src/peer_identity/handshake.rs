@@ -202,6 +202,27 @@ impl LocalServer<'_> {
         epochs: &mut PeerEpochs,
         hello: &PeerHello,
     ) -> Result<PeerSession, HandshakeError> {
+        let session = self.check_probe(hello)?;
+        let PeerSession { member, epoch, .. } = session;
+        // A later incarnation of this server may be about to replace it, or the other way round.
+        let is_in_no_cluster = self.cluster_id.or(hello.cluster_id).is_none();
+        if member == self.me || member.id == self.me.id && is_in_no_cluster {
+            return Err(HandshakeError::SameId(member.id));
+        }
+        match epochs.check(member, epoch) {
+            EpochCheck::RolledBack { seen } => {
+                Err(HandshakeError::RolledBack { member, epoch, seen })
+            }
+            _ => Ok(session),
+        }
+    }
+
+    /// Checks the hello of a probe. A copy or a rolled-back server may send one too, because it
+    /// needs the response to find out what to do.
+    ///
+    /// # Errors
+    /// The sender means another server, or belongs to another cluster.
+    pub fn check_probe(&self, hello: &PeerHello) -> Result<PeerSession, HandshakeError> {
         let me = self.me.id;
         // A server that joins may know nothing but an address.
         if !hello.to.is_empty() && hello.to != me.as_str() {
@@ -216,17 +237,7 @@ impl LocalServer<'_> {
             return Err(HandshakeError::OtherCluster { name: self.cluster.to_owned(), peer: id });
         }
         let member = Member { id, incarnation: Incarnation(hello.incarnation) };
-        // Another incarnation of this server may be about to replace it, or to be replaced by it.
-        if member == self.me || id == me && self.cluster_id.or(hello.cluster_id).is_none() {
-            return Err(HandshakeError::SameId(me));
-        }
-        let epoch = DirEpoch::from(hello.epoch);
-        match epochs.check(member, epoch) {
-            EpochCheck::RolledBack { seen } => {
-                Err(HandshakeError::RolledBack { member, epoch, seen })
-            }
-            _ => Ok(PeerSession::new(member, epoch, hello.cluster_id)),
-        }
+        Ok(PeerSession::new(member, DirEpoch::from(hello.epoch), hello.cluster_id))
     }
 
     /// Checks the welcome of the server that answered at `address`: it must be the one that was

@@ -1,12 +1,12 @@
-//! Which peers a dial of this server has reached, and where peers listen: as the cluster's log
-//! says, or as they say themselves while that log has not arrived here.
+//! Which process speaks for each member, and where peers listen. A peer's address comes from the log,
+//! or from the peer itself while the log does not list it yet.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::time::Duration;
 
 use raft::bootstrap::{ClusterInfo, ServerAddr};
-use raft::node::{COUNTER_MAX, Configuration, Index, Member, Node, NodeId, Start, Term};
+use raft::node::{COUNTER_MAX, Configuration, Index, Member, Node, NodeId, Term};
 use raft::storage::{BootId, DirEpoch, EpochCheck, PeerEpochs};
 
 use super::{LocalServer, PeerSession};
@@ -41,12 +41,24 @@ struct ReachedPeer {
     hold: Option<FeatureLevel>,
 }
 
+impl ReachedPeer {
+    fn dialed(peer: &PeerSession, address: &str) -> ReachedPeer {
+        let PeerSession { epoch, cluster, level, hold, .. } = *peer;
+        let (boot_id, address) = (epoch.boot_id, address.to_owned());
+        ReachedPeer { is_dialed: true, boot_id, cluster, address, level, hold }
+    }
+}
+
 /// What a process knows of its peers beside their epochs.
 #[derive(Debug, Default)]
 pub struct KnownPeers {
     reached: BTreeMap<Member, ReachedPeer>,
-    /// The starts that the node has not been told of.
-    new_starts: BTreeMap<Member, Start>,
+    /// The members for which another process speaks now, until the node has been told.
+    changed_processes: BTreeSet<Member>,
+    /// The members of which two processes have run at the same time. Only a dial admits them.
+    contested: BTreeSet<Member>,
+    /// The members that each listed peer has in its newest configuration, committed or not.
+    vouched: BTreeMap<Member, Vec<Member>>,
     /// The feature level at which this server holds the cluster.
     own_hold: Option<FeatureLevel>,
     /// Where peers listen that the log does not list, or lists at an outdated address.
@@ -83,57 +95,94 @@ impl KnownPeers {
             return Ok(if is_foreign { EpochCheck::Current } else { epochs.check(member, epoch) });
         }
         let check = epochs.record(member, epoch, |member| local.is_known(member))?;
+        if check == EpochCheck::Restarted && !self.reached.contains_key(&member) {
+            self.changed_processes.insert(member);
+        }
         if let EpochCheck::Current | EpochCheck::Restarted = check {
-            let start = Start { nonce: epoch.boot_id.nonce, is_dialed: true };
-            self.insert(local, peer, address, start);
+            self.insert(local, ReachedPeer::dialed(peer, address), member);
         }
         Ok(check)
     }
 
-    /// Accepts the messages of a peer that was not found at `address`. The caller must have no
-    /// connection to another start of it. Returns false if the peer is not eligible.
+    /// Accepts the messages of a peer that no dial has found at `address`, unless there is evidence
+    /// against it. The caller must have no connection to another process of that member.
     pub fn admit_undialed(
         &mut self,
         local: &LocalServer<'_>,
-        epochs: &PeerEpochs,
         peer: &PeerSession,
         address: &str,
     ) -> bool {
-        // The copy of a sole voter can elect itself, so nothing but a dial exposes it.
-        let leads_alone = local.members().is_some_and(|members| {
-            members.quorum().has(|voter| voter.member == peer.member)
-                && epochs.recorded(peer.member).is_some()
-        });
         let is_ours = local.cluster_id.is_none() || peer.cluster == local.cluster_id;
-        let is_eligible = peer.is_duplex && is_ours && !leads_alone;
-        if is_eligible {
-            let start = Start { nonce: peer.epoch.boot_id.nonce, is_dialed: false };
-            self.insert(local, peer, address, start);
+        let is_admitted = peer.is_duplex && is_ours && !self.contested.contains(&peer.member);
+        if is_admitted {
+            // A hello does not name the hold, so that of the last dial remains.
+            let hold = self.reached.get(&peer.member).and_then(|it| it.hold);
+            let reached =
+                ReachedPeer { is_dialed: false, hold, ..ReachedPeer::dialed(peer, address) };
+            self.insert(local, reached, peer.member);
         }
-        is_eligible
+        is_admitted
     }
 
-    fn insert(&mut self, local: &LocalServer<'_>, peer: &PeerSession, address: &str, start: Start) {
-        let PeerSession { member, epoch, cluster, level, hold, .. } = *peer;
+    /// Compares a peer that has connected with the process that responded to a later dial. Returns
+    /// all contested members if there is a new one. The caller must then record them durably.
+    ///
+    /// A process starts only after its predecessor on the same directory has exited, and has a
+    /// higher boot number. If the dialed process is not the later one, both ran at the same time.
+    pub fn note_rival(
+        &mut self,
+        local: &LocalServer<'_>,
+        caller: &PeerSession,
+        dialed: &PeerSession,
+    ) -> Option<&BTreeSet<Member>> {
+        let (one, other) = (caller.epoch.boot_id, dialed.epoch.boot_id);
+        let are_rivals = caller.member == dialed.member && one != other && one.boot >= other.boot;
+        if !are_rivals || !local.contains(caller.member) || !self.contested.insert(caller.member) {
+            return None;
+        }
+        self.contested.retain(|member| local.contains(*member));
+        Some(&self.contested)
+    }
+
+    /// Restores the members that [`note_rival`](Self::note_rival) has returned in an earlier run.
+    pub fn set_contested(&mut self, members: BTreeSet<Member>) {
+        self.contested = members;
+    }
+
+    fn insert(&mut self, local: &LocalServer<'_>, reached: ReachedPeer, member: Member) {
         if !self.reached.contains_key(&member) && self.reached.len() >= REACHED_MAX {
             self.reached.retain(|reached, _| local.is_known(*reached));
             // Before there is a log, any number of incarnations of a server may be known.
             if self.reached.len() >= REACHED_MAX {
                 self.reached.clear();
             }
-            self.new_starts.retain(|member, _| self.reached.contains_key(member));
         }
-        let (is_dialed, boot_id, address) = (start.is_dialed, epoch.boot_id, address.to_owned());
-        // A hello does not name the hold, so that of the last dial remains.
-        let hold = if is_dialed { hold } else { self.reached.get(&member).and_then(|it| it.hold) };
-        let reached = ReachedPeer { is_dialed, boot_id, cluster, address, level, hold };
-        self.reached.insert(member, reached);
-        self.new_starts.insert(member, start);
+        let boot_id = reached.boot_id;
+        if self.reached.insert(member, reached).is_some_and(|before| before.boot_id != boot_id) {
+            self.changed_processes.insert(member);
+        }
     }
 
-    /// Takes a start of which the node must be told before it gets any further message.
-    pub fn take_new_start(&mut self) -> Option<(Member, Start)> {
-        self.new_starts.pop_first()
+    /// Takes a member for which another process speaks now. The node must be told of it before it
+    /// gets any further message. Call this after every dial and every admission.
+    pub fn take_changed_process(&mut self) -> Option<Member> {
+        self.changed_processes.pop_first()
+    }
+
+    /// Whether `peer` claims to succeed a listed incarnation that this server still `reaches`, and no
+    /// listed member confirms that. Copies of all voters can elect a leader among themselves, and the
+    /// original cluster must not follow it.
+    pub(super) fn is_false_successor(
+        &self,
+        local: &LocalServer<'_>,
+        peer: Member,
+        reaches: impl Fn(Member) -> bool,
+    ) -> bool {
+        let Some(members) = local.members().filter(|it| !it.contains(peer)) else { return false };
+        members
+            .members()
+            .any(|listed| listed.id == peer.id && (listed == local.me || reaches(listed)))
+            && !self.vouched.values().any(|members| members.contains(&peer))
     }
 
     /// Whether the start of a peer that its connection names is the one that is heard, as one of
@@ -152,21 +201,6 @@ impl KnownPeers {
     #[must_use]
     pub fn is_undialed(&self, member: Member) -> bool {
         self.reached.get(&member).is_some_and(|it| !it.is_dialed)
-    }
-
-    /// Where a dial has last reached this member of the cluster `ours`.
-    pub(super) fn dialed_address(&self, ours: Option<[u8; 16]>, member: Member) -> Option<&str> {
-        let reached = self.reached.get(&member).filter(|it| it.is_dialed && it.cluster == ours);
-        reached.map(|it| it.address.as_str())
-    }
-
-    /// The highest feature level that this peer supports and does not hold back.
-    pub(super) fn level_allowed_by(&self, local: &LocalServer<'_>, member: Member) -> FeatureLevel {
-        match self.reached.get(&member) {
-            _ if member == local.me => self.own_hold.unwrap_or(FeatureLevel::SUPPORTED),
-            Some(reached) => reached.hold.unwrap_or(reached.level),
-            None => FeatureLevel::BASE,
-        }
     }
 
     /// The other members that are not known to have a feature level, each with the level that it
@@ -335,6 +369,8 @@ impl KnownPeers {
 
     /// Keeps the committed member list of a peer that the log lists, if it is the newest so far.
     pub fn learn_members(&mut self, local: &LocalServer<'_>, from: Member, cluster: &ClusterInfo) {
+        self.vouched.insert(from, cluster.members.members().collect());
+        self.vouched.retain(|reporter, _| local.contains(*reporter));
         let newest = self.reported_members.as_ref().map(|(index, _)| *index);
         if let Some(index) = cluster.config_index.filter(|index| Some(*index) > newest)
             && local.contains(from)

@@ -1,27 +1,38 @@
-//! Who another server is, and whether its messages count. No socket, no clock and no chance: the
-//! server calls this around its sockets, the simulator around its network.
+//! Decides which process speaks for a member. This module has no socket, clock or randomness: the
+//! server calls it around its sockets, and the simulator around its network.
 //!
-//! In a handshake a peer can claim any name. So what a peer says over a connection that it made
-//! counts only after a dial of this server's own has reached the same start of it, at the address
-//! that the cluster has for it. A start that a dial has reached is recorded durably in the
-//! [`PeerEpochs`](raft::storage::PeerEpochs) before anything that is said in it counts, and an
-//! older start is never accepted again.
+//! A process speaks for its incarnation unless there is evidence against it. An ordinary restart
+//! therefore counts even behind a closed port. There are three kinds of evidence:
 //!
-//! A start that no dial reaches is heard while no other start of that member is connected. It is
-//! not recorded, because it may be a copy, and the node decides whether it counts in a quorum.
+//! 1. This server has recorded a later epoch of the incarnation, so the directory was rolled back.
+//!    Nothing refutes that.
+//! 2. Two processes of the incarnation have run at the same time.
+//! 3. The process declines to be heard without a dial, because its files are a copy or its address
+//!    has changed.
 //!
-//! - `local.rs`: what this server says of itself.
+//! A dial that finds the process at the member's address refutes the second and the third kind.
+//!
+//! When a peer connects, this server first dials the member's listed address. If that dial reaches
+//! the same process, its epoch is recorded durably in the
+//! [`PeerEpochs`](raft::storage::PeerEpochs). If no process responds there, the peer is heard on its
+//! own connection. Its epoch is then not recorded, because a copy could otherwise make the original
+//! look rolled back.
+//!
+//! Only one process speaks for a member at a time. Whenever another one takes over, the Raft node
+//! is told before it gets a message of the new one, and forgets what the previous one acknowledged.
+//!
+//! - `local.rs`: what this server says about itself.
 //! - `handshake.rs`: whether a connection is accepted.
-//! - `decide.rs`: whether a message counts: who sent it, and for whom. What a Raft message says is
-//!   then checked by the node (`raft/src/node/validate.rs`).
-//! - `known_peers.rs`: which peers were reached by a dial, and where peers listen.
-//! - `rejoin.rs`: how members return whose directories were rolled back.
+//! - `decide.rs`: whether a message counts, given its sender and its recipient. The node then checks
+//!   the content of a Raft message (`raft/src/node/validate.rs`).
+//! - `known_peers.rs`: which process speaks for each member, and where peers listen.
+//!
+//! [`membership`](crate::membership) decides how a process that cannot speak for its member returns.
 
 mod decide;
 mod handshake;
 mod known_peers;
 mod local;
-mod rejoin;
 #[cfg(test)]
 mod tests;
 
@@ -37,7 +48,6 @@ pub(crate) use handshake::OTHER_NAME;
 pub use handshake::{HandshakeError, PeerSession, read_hello, rollback_evidence};
 pub use known_peers::{KnownPeers, SILENCE_MAX, VERIFY_TIMEOUT};
 pub use local::LocalServer;
-pub use rejoin::RejoinStep;
 
 /// Between two attempts to connect.
 pub const RETRY_AFTER: Duration = Duration::from_millis(100);

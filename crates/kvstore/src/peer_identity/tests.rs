@@ -1,7 +1,6 @@
 //! Whose messages count, told as stories of servers that do not know the same members yet.
 
 mod one_way;
-mod rejoin;
 
 use raft::bootstrap::{BootstrapStatus, ServerAddr};
 use raft::node::{
@@ -95,7 +94,7 @@ impl S1 {
         message: &PeerMessage,
     ) -> Decision {
         let epochs = self.data_dir.peer_epochs_mut();
-        local.decide(&mut self.known_peers, epochs, peer, message).unwrap()
+        local.decide(&mut self.known_peers, epochs, peer, message, |_| true).unwrap()
     }
 
     fn vote(&mut self, local: &LocalServer<'_>, peer: &PeerSession) -> Decision {

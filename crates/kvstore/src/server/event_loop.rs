@@ -219,7 +219,6 @@ impl EventLoop {
             // A new cluster gets its level at once, not with the next heartbeat.
             server.propose_maintenance(*now);
         }
-        server.record_new_starts();
         self.publish_state(server, *now);
         self.service.take_pinned_views().iter().for_each(|it| self.workers.before_compaction(it));
         if server.emit_node_events(events) {
@@ -304,12 +303,12 @@ impl Server {
             events.iter().any(|event| matches!(event, node::Event::MembersChanged { .. }));
         for event in &events {
             if let node::Event::Removed { index } = event {
-                self.removal.on_removal_committed(&self.local, *index);
+                self.on_removal_committed(*index);
             }
         }
         events.into_iter().for_each(|event| self.events.emit(&Event::Raft { event, tick }));
         if have_members_changed {
-            self.own_address.follow(&mut self.local, &self.events, &self.failures);
+            self.on_members_changed();
             self.peers.on_members_changed();
             self.peers.answer_join_requests(&self.local);
             self.warnings.forget_peer_warnings(&self.local, &self.peers);

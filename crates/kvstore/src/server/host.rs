@@ -73,13 +73,13 @@ impl Host for Server {
             Phase::Bootstrapping(runner) => match runner.step() {
                 NextStep::FindCluster | NextStep::RequestJoin(_) => {
                     let waits = || format!("{id} is waiting to be added to the cluster");
-                    Some(missing_data_warning(&self.local).unwrap_or_else(waits))
+                    let cause =
+                        self.membership_warning().or_else(|| missing_data_warning(&self.local));
+                    Some(cause.unwrap_or_else(waits))
                 }
                 _ => None,
             },
-            Phase::Running(_) => self
-                .removal
-                .was_removed(&self.local)
+            Phase::Running(_) => super::status::was_removed(&self.local)
                 .then(|| format!("{id} is no longer a member of the cluster")),
             Phase::Stopped => None,
         }

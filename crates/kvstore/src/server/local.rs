@@ -12,10 +12,12 @@ use raft::storage::{BootId, DataDir, DirEpoch, PeerEpochs};
 use tokio::time::Instant;
 
 use super::error::ServeError;
+use super::membership::damaged::Damaged;
 use super::replica::RunningReplica;
 use super::settings::Settings;
 use super::unapplied_auth::not_caught_up;
 use crate::comparison::Comparison;
+use crate::membership::{Membership, Options, Own};
 use crate::peer_identity::LocalServer;
 use crate::service::{Machine, ServiceError};
 use crate::store::{FeatureLevel, Store};
@@ -49,8 +51,9 @@ pub(super) struct LocalMember {
     pub(super) join_targets: Vec<ServerAddr>,
     /// When it last lost its leader, as the service has observed it.
     pub(super) leaderless_since: Instant,
-    /// It has moved, and the leader does not list its present incarnation.
-    pub(super) is_unlisted: bool,
+    pub(super) membership: Membership,
+    /// Its data directory, while that is damaged and the server waits to be replaced.
+    pub(super) damaged: Option<Damaged>,
 }
 
 impl LocalMember {
@@ -64,13 +67,57 @@ impl LocalMember {
             address: settings.initial_address.clone(),
             was_recovered: identity.recovery > 0,
             started: Instant::now(),
-            phase: Phase::Bootstrapping(Box::new(settings.bootstrap_runner(&cluster, data_dir))),
+            phase: Phase::Bootstrapping(Box::new(BootstrapRunner::new(
+                settings.bootstrap(&cluster, &data_dir),
+                data_dir,
+            ))),
             cluster,
             join_targets: Vec::new(),
             leaderless_since: Instant::now(),
-            is_unlisted: false,
+            membership: Membership::new(Options {
+                is_replacement_manual: !settings.config.node.auto_replace,
+                level_hold: settings.level_hold,
+            }),
+            damaged: None,
             settings,
         }
+    }
+
+    /// Continues with an empty data directory, and waits to be added to the existing cluster.
+    pub(super) fn apply_with(&mut self, data_dir: DataDir) {
+        (self.me, self.boot_id) = (data_dir.identity().member, data_dir.identity().boot_id());
+        let bootstrap = self.settings.bootstrap(&self.cluster, &data_dir).of_existing_cluster();
+        self.phase = Phase::Bootstrapping(Box::new(BootstrapRunner::new(bootstrap, data_dir)));
+    }
+
+    /// Makes a server without a cluster wait to be added to one, instead of creating one.
+    pub(super) fn stop_bootstrap(&mut self) {
+        match std::mem::replace(&mut self.phase, Phase::Stopped) {
+            Phase::Bootstrapping(runner) => self.apply_with(runner.into_data_dir()),
+            phase => self.phase = phase,
+        }
+    }
+
+    /// The input of [`Membership`].
+    pub(super) fn own(&self) -> Own<'_> {
+        Own {
+            server: self.identity(),
+            address: &self.address,
+            predecessor: self.data_dir().and_then(|it| it.identity().previous),
+            damaged: self.damaged.as_ref().map(|it| it.directory),
+            sees_two_clusters: matches!(&self.phase, Phase::Bootstrapping(it) if it.sees_two_clusters()),
+        }
+    }
+
+    /// Changes the membership state, which is moved out so that the input can borrow the rest.
+    pub(super) fn with_membership<T>(
+        &mut self,
+        change: impl FnOnce(&mut Membership, &Own<'_>) -> T,
+    ) -> T {
+        let mut membership = std::mem::take(&mut self.membership);
+        let result = change(&mut membership, &self.own());
+        self.membership = membership;
+        result
     }
 
     /// This server as the others see it.
@@ -263,19 +310,8 @@ impl LocalMember {
         self.identity().knows_members()
     }
 
-    /// This server in its previous incarnation, if it has taken another one with the same log.
-    pub(super) fn previous(&self) -> Option<Member> {
-        let incarnation = self.data_dir()?.identity().previous?;
-        Some(Member { id: self.me.id, incarnation })
-    }
-
-    /// Whether the cluster lists this server in its previous incarnation, which it is to replace.
+    /// Whether this server has given up its incarnation, and the cluster does not list the new one.
     pub(super) fn awaits_replacement(&self) -> bool {
-        self.previous().is_some() && (self.is_unlisted || !self.is_member(self.me))
-    }
-
-    /// Whether these members list this server in no incarnation that it has had.
-    pub(super) fn is_removed_from(&self, members: &Configuration) -> bool {
-        !members.contains(self.me) && !self.previous().is_some_and(|it| members.contains(it))
+        self.membership.requests_to_join(&self.own())
     }
 }

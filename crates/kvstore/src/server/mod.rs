@@ -16,8 +16,7 @@
 //! | `bootstrap` | `bootstrap/` | the steps from an empty directory into a cluster |
 //! | `peers` | `peer/` | the other servers: connections, identities, requests to join |
 //! | `authorizer` | `peer/authorize.rs` | which server a peer's certificate may speak for |
-//! | `relocation` | `peer/relocate.rs` | the search for the cluster after servers have moved |
-//! | `removal` | `removal.rs` | whether the cluster has removed this server |
+//! | `membership_task` | `membership/` | replacements, moves, rollbacks and this server's removal |
 //! | `maintenance` | `../leader/` | what a leader proposes: level, minutes, compactions, expiries |
 //! | `meter` | `meter/` | latency, stalls and other metrics |
 //! | `sync_policy` | `sync_policy.rs` | whether the event loop or another thread syncs the log |
@@ -51,6 +50,7 @@ mod log_directory;
 mod log_owner;
 mod loop_timer;
 mod member_changes;
+mod membership;
 mod meter;
 mod mounts;
 mod net;
@@ -60,7 +60,6 @@ mod platform;
 mod purge;
 mod quorum_loss;
 mod rarely;
-mod removal;
 mod replica;
 pub mod root_reset;
 mod scrub;
@@ -121,6 +120,7 @@ use self::event_loop::EventLoop;
 use self::events::EventSink;
 use self::events::event_log::EventLog;
 use self::loop_timer::LoopTimer;
+use self::membership::damaged::open_successor;
 use self::net::bind::SHARES_PORTS;
 use self::net::listeners::{BoundAddresses, Listeners};
 use self::net::metrics_listener::BoundMetrics;
@@ -138,10 +138,6 @@ const STOP_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The part of that time in which the server waits for its HTTP connections to close.
 const HTTP_STOP_TIMEOUT: Duration = Duration::from_secs(2);
-
-/// How long a server with a one-way link keeps running before it stops. Its peer may have just
-/// restarted, and the other members are then no quorum until their starts are recorded.
-const RECORD_TIME: Duration = Duration::from_secs(1);
 
 /// So many tasks may run before the next turn: whatever a thousand clients have sent is to share
 /// one write, and a turn is not to wait for more than that.
@@ -261,7 +257,12 @@ async fn open(
     let id = settings.id.to_string();
     let tls = settings.config.tls.as_ref().map(|tls| ServerTls::load(tls, &id)).transpose()?;
     let bound = BoundAddresses::take(&mut settings, http, metrics).await?;
-    let data_dir = settings.open_data_dir()?;
+    let (data_dir, damaged) = match settings.open_data_dir() {
+        Ok(data_dir) => (data_dir, None),
+        Err(error) => {
+            open_successor(&settings, error).map(|(dir, damaged)| (dir, Some(damaged)))?
+        }
+    };
     let own: Vec<&str> = bound.http_addresses().chain([&*settings.initial_address]).collect();
     let tls = tls.map(|tls| tls.add_self_signed(&id, &settings.data, &own)).transpose()?;
     bound.add_warnings(&mut settings);
@@ -269,6 +270,16 @@ async fn open(
     let mut server = Server::new(settings, data_dir, tls, events, Arc::clone(wake), failures);
     server.authorizer.set_configured_servers(&server.local, &server.settings.config);
     warnings.into_iter().for_each(|(kind, text)| server.warnings.warn_of_start(kind, text));
+    damaged.into_iter().for_each(|damaged| server.wait_with_damage(damaged));
+    // Dials are refused while a log is being opened. A peer that checks whether the last process of
+    // this server is gone therefore does not wait for a response.
+    if server.local.is_member_of_cluster()
+        && let Err(error) = server.advance_bootstrap()
+    {
+        let (successor, damaged) = open_successor(&server.settings, error)?;
+        server.local.apply_with(successor);
+        server.wait_with_damage(damaged);
+    }
     Ok((server, bound))
 }
 
@@ -306,11 +317,6 @@ async fn run_server(
     // Warning `resource-limit`: The open file limit or the file size limit is too low.
     limited.for_each(|text| server.warnings.warn_of_start("resource-limit", text));
     let server = Rc::new(RefCell::new(server));
-    // While a log is being opened, dials are refused: a server that asks whether the last process
-    // of this one is gone is not kept waiting for its answer.
-    if server.borrow().local.is_member_of_cluster() {
-        server.borrow_mut().advance_bootstrap()?;
-    }
     let discovery_time = bootstrap::advance::discovery_time(&bound.listens_on());
     let mut shutdown = pin!(shutdown);
     if is_over(shutdown.as_mut()).await {
@@ -326,8 +332,9 @@ async fn run_server(
     spawn_tasks(&server, &workers, discovery_time, reload);
     let scrubbing = spawn_local(scrub::run(Rc::clone(&server)));
     let moving = spawn_local(layout::schedule::run(Rc::clone(&server)));
+    let http = listeners.take_http();
     let removed =
-        server.borrow().removal.wait(&server.borrow().local, &workers, listeners.take_http());
+        server.borrow().membership_task.wait_for_removal(&server.borrow().local, &workers, http);
     tokio::select! {
         error = event_loop.run() => return Err(error),
         Some(error) = rarely_ready(failed.recv()) => return Err(error),
@@ -354,7 +361,7 @@ fn spawn_tasks(
     spawn_local(peer::join::request_to_join(Rc::clone(server)));
     spawn_local(peer::claims::run(Rc::clone(server)));
     spawn_local(peer::former_members::run(Rc::clone(server)));
-    spawn_local(peer::relocate::run(Rc::clone(server)));
+    spawn_local(membership::run(Rc::clone(server)));
     spawn_local(end_discovery_after(discovery_time, Rc::clone(server)));
     spawn_local(tls::reload::run(Rc::clone(server), reload));
     spawn_local(warnings::security::log_changes(Rc::clone(server)));
@@ -376,11 +383,6 @@ async fn stop(
     moving: JoinHandle<()>,
 ) -> Result<(), ServeError> {
     server.borrow().events.emit(&Event::Stopping);
-    if server.borrow().has_one_way_link()
-        && let Ok(error) = timeout(RECORD_TIME, event_loop.run()).await
-    {
-        return Err(error);
-    }
     event_loop.transfer_leadership().await?;
     let deadline = Instant::now() + STOP_TIMEOUT;
     // etcd's clients do not retry writes, so requests are served until the clients have moved to

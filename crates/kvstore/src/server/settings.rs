@@ -237,9 +237,23 @@ impl Settings {
         let Prepared { state, warning } = self.layout.prepare(&self.data)?;
         self.state = state;
         warning.into_iter().for_each(|text| self.add_warning("data-directory", text));
+        let (data_dir, warnings) = self.open_state()?;
+        warnings.into_iter().for_each(|text| self.add_warning("data-directory", text));
+        Ok(data_dir)
+    }
+
+    /// Whether the state is in real files, and not on a simulated disk.
+    pub(super) fn uses_real_disk(&self) -> bool {
+        self.disk.is_none()
+    }
+
+    /// Opens and locks the directory of the state. Also returns warnings about its log.
+    pub(super) fn open_state(&self) -> Result<(DataDir, Vec<String>), ServeError> {
         let failed = |source| ServeError::Data { path: self.data.clone(), source };
         let open = || wal::RealDisk::open(&self.state).map_err(failed);
         let disk = self.disk.clone().map_or_else(open, Ok)?;
+        super::membership::damaged::clean_up(&self.state, &lock_data_dir(&*disk)?)
+            .map_err(failed)?;
         let moved = match &self.wal_dir() {
             Some(directory) => log_directory::place(&*disk, &self.state, directory).map(|()| None),
             None => {
@@ -249,10 +263,10 @@ impl Settings {
         }?;
         let copied =
             super::log_owner::claim(&self.state, &lock_data_dir(&*disk)?).map_err(failed)?;
-        moved.into_iter().chain(copied).for_each(|text| self.add_warning("data-directory", text));
         let mut drawn = [getrandom::u64()?, getrandom::u64()?].into_iter();
         let name = Some(self.initial_cluster.as_str()).filter(|name| !name.is_empty());
-        Ok(DataDir::open(disk, self.id, name, || Incarnation(drawn.next().unwrap_or_default()))?)
+        let draw = || Incarnation(drawn.next().unwrap_or_default());
+        Ok((DataDir::open(disk, self.id, name, draw)?, moved.into_iter().chain(copied).collect()))
     }
 }
 

@@ -22,10 +22,10 @@ use super::failover::Failover;
 use super::feed::Feed;
 use super::inbox::Inbox;
 use super::local::LocalMember;
+use super::membership::MembershipTask;
 use super::meter::Meter;
+use super::peer::Peers;
 use super::peer::authorize::Authorizer;
-use super::peer::{OwnAddress, Peers, Relocation, Rollback};
-use super::removal::Removal;
 use super::settings::Settings;
 use super::sync_policy::SyncPolicy;
 use super::tls::{Rejections, ServerTls};
@@ -46,10 +46,7 @@ pub(super) struct Server {
     pub(super) bootstrap: BootstrapState,
     pub(super) peers: Peers,
     pub(super) authorizer: Authorizer,
-    pub(super) relocation: Relocation,
-    pub(super) rollback: Rollback,
-    pub(super) own_address: OwnAddress,
-    pub(super) removal: Removal,
+    pub(super) membership_task: MembershipTask,
     /// It accepts no more connections or requests.
     pub(super) is_stopping: bool,
     pub(super) warnings: Warnings,
@@ -82,17 +79,16 @@ impl Server {
     ) -> Self {
         let settings = Rc::new(settings);
         let (config, rejections) = (&settings.config, Rejections::new(events.logger().clone()));
+        let mut peers = Peers::with_hold(settings.level_hold);
+        peers.known.set_contested(data_dir.contested_members());
         let local = LocalMember::new(Rc::clone(&settings), data_dir);
         Self {
             recorder: Arc::new(Recorder::new(local.started.into_std(), config.node.slow_request)),
             local,
             bootstrap: BootstrapState::default(),
-            peers: Peers::with_hold(settings.level_hold),
+            peers,
             authorizer: Authorizer::new(config.tls.as_ref(), rejections.clone()),
-            relocation: Relocation::default(),
-            rollback: Rollback::default(),
-            own_address: OwnAddress::default(),
-            removal: Removal::default(),
+            membership_task: MembershipTask::default(),
             is_stopping: false,
             warnings: Warnings::new(events.clone()),
             failover: Failover::default(),

@@ -5,6 +5,7 @@ use raft::node::{self, Configuration, LearnerPlan, RoleName, SnapshotId};
 use super::local::LocalMember;
 use super::peer::Peers;
 use super::state::Server;
+use crate::membership::State;
 use crate::service::role_of;
 use crate::store::Revision;
 use crate::wire::response::{
@@ -45,15 +46,11 @@ impl Server {
         let status = replica.status();
         let configuration = replica.node().configuration();
         report.role = match role_of(status.role) {
-            _ if status.leader.is_none() && self.relocation.awaits_listing(&self.local) => {
-                ServerRole::Joining
-            }
+            _ if status.leader.is_none() && self.local.awaits_replacement() => ServerRole::Joining,
             ServerRole::Follower if configuration.learner(self.local.me).is_some() => {
                 ServerRole::Learner
             }
-            ServerRole::Follower | ServerRole::PreCandidate
-                if self.removal.was_removed(&self.local) =>
-            {
+            ServerRole::Follower | ServerRole::PreCandidate if was_removed(&self.local) => {
                 ServerRole::Removed
             }
             ServerRole::Follower if !configuration.contains(self.local.me) => ServerRole::Joining,
@@ -83,6 +80,13 @@ impl Server {
     }
 }
 
+/// Whether this server was a member, and is none any more. A server that was just added, and has not
+/// reached that entry of its log, has a leader.
+pub(super) fn was_removed(local: &LocalMember) -> bool {
+    let is_unlisted = local.knows_members() && !local.is_member(local.me);
+    !local.has_leader() && (is_unlisted || local.membership.state(&local.own()) == State::Removed)
+}
+
 /// The members, and those that wait to be.
 fn members_report(local: &LocalMember, peers: &Peers, status: &node::Status) -> Vec<Member> {
     let Some(replica) = local.replica() else { return Vec::new() };
@@ -102,11 +106,7 @@ fn members_report(local: &LocalMember, peers: &Peers, status: &node::Status) -> 
     let waiting = peers.join_requests().filter(|it| !configuration.contains(it.member));
     let waiting =
         waiting.map(|request| seen(peers, request.member, &request.address, MemberKind::Joining));
-    // What it was called when the newest list was written, which its own log may lack.
-    let is_listed = local.is_member(local.me);
-    let previous = local.previous().filter(|it| !is_listed && !local.is_member(*it));
-    let previous = previous.map(|it| seen(peers, it, &local.address, MemberKind::Joining));
-    let mut members: Vec<Member> = listed.chain(waiting).chain(previous).collect();
+    let mut members: Vec<Member> = listed.chain(waiting).collect();
     members.sort_by(|left, right| left.id.cmp(&right.id));
     members
 }

@@ -61,7 +61,6 @@ impl<R: Requester> Service<R> {
             raised_alarms: store.alarms().clone(),
             no_space: self.alarm.leader_without_space(host, now).map(number),
             is_published: self.publisher.is_published(store, me),
-            awaits_record: node.awaits_record(),
         })
     }
 }

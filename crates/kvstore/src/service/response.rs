@@ -160,8 +160,6 @@ pub struct ClusterReport {
     /// Whether this server has applied the entry that publishes its attributes. From then on,
     /// every linearizable report of any member includes them.
     pub is_published: bool,
-    /// Whether a voter has just started, and does not count in a quorum yet.
-    pub awaits_record: bool,
 }
 
 impl ClusterReport {

@@ -41,6 +41,8 @@ pub mod response;
 #[cfg(feature = "service")]
 pub mod server_report;
 pub mod snapshot;
+#[cfg(feature = "service")]
+pub mod standing;
 #[cfg(test)]
 #[cfg(feature = "service")]
 mod tests;

@@ -269,6 +269,15 @@ impl Bootstrap {
         heard.max_by_key(|(_, existing_cluster)| self.known_as_in(&existing_cluster.members))
     }
 
+    /// Whether servers have reported different clusters.
+    #[must_use]
+    pub fn sees_two_clusters(&self) -> bool {
+        let Some((_, one)) = self.existing_cluster() else { return false };
+        self.peer_statuses.values().any(|(_, status)| {
+            matches!(status, BootstrapStatus::Member(it) if it.initial_cluster != one.initial_cluster)
+        })
+    }
+
     /// The reported member lists of a cluster that may be current. A removed server can report an
     /// outdated list forever. A list that is not known to be committed has no index to compare.
     fn member_lists(&self, cluster: &InitialCluster) -> Vec<&Configuration> {

@@ -157,7 +157,6 @@ pub struct ClusterInfo {
     /// The name and the members with which it was bootstrapped.
     pub initial_cluster: InitialCluster,
     /// The newest configuration that the reporting member has.
-    #[serde(with = "encoded")]
     pub members: Configuration,
     /// The index of that configuration, once it is committed.
     pub config_index: Option<Index>,
@@ -223,26 +222,5 @@ mod founders {
             true => Ok(configuration),
             false => configuration.awaiting(reserved).map_err(de::Error::custom),
         }
-    }
-}
-
-/// Serializes a configuration with [`Configuration::encode`].
-mod encoded {
-    use serde::{Deserialize, Deserializer, Serializer, de};
-
-    use super::Configuration;
-
-    pub(super) fn serialize<S: Serializer>(
-        configuration: &Configuration,
-        serializer: S,
-    ) -> Result<S::Ok, S::Error> {
-        serializer.serialize_bytes(&configuration.encode())
-    }
-
-    pub(super) fn deserialize<'de, D: Deserializer<'de>>(
-        deserializer: D,
-    ) -> Result<Configuration, D::Error> {
-        let bytes = <&[u8]>::deserialize(deserializer)?;
-        Configuration::decode(bytes).map_err(de::Error::custom)
     }
 }

@@ -9,8 +9,6 @@ pub struct Config {
     pub me: Member,
     /// The boot number of this server.
     pub boot: Boot,
-    /// The random number that identifies this start. Peers learn it in the connection handshake.
-    pub nonce: u64,
     /// Ticks between a leader's heartbeats.
     pub heartbeat_ticks: u32,
     /// The minimum election timeout, in ticks. It is also the duration of leader stickiness
@@ -66,7 +64,6 @@ impl Config {
         Self {
             me,
             boot,
-            nonce: 0,
             heartbeat_ticks: Self::TICKS_PER_HEARTBEAT,
             election_ticks_min: 10 * Self::TICKS_PER_HEARTBEAT,
             election_ticks_max: 20 * Self::TICKS_PER_HEARTBEAT,

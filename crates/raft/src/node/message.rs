@@ -155,28 +155,6 @@ pub enum Message {
         /// ignores the message, because it belongs to an aborted transfer.
         last: Position,
     },
-    /// Like `PreVoteGranted`, from a voter on which the candidate's start does not count.
-    PreVoteGrantedIfUnanimous {
-        /// The campaign term of the request.
-        campaign: Term,
-    },
-    /// Like `VoteGranted`, from a voter on which the candidate's start does not count. The
-    /// candidate may use this vote only if all voters vote for it.
-    VoteGrantedIfUnanimous,
-    /// Asks the leader to record the start of a member that does not count on the sender.
-    StartRequest {
-        /// The member.
-        member: Member,
-    },
-    /// Asks which members the receiver has reached at their listed addresses.
-    DialsRequest,
-    /// The response to `DialsRequest`, one for each member that the sender has reached.
-    Dialed {
-        /// The member.
-        member: Member,
-        /// The nonce of the start that responded at the member's address.
-        nonce: u64,
-    },
     /// Announces that the sender is able to lead, and its priority. A follower repeats it in every
     /// heartbeat interval.
     Priority {
@@ -218,11 +196,6 @@ impl Message {
             Message::ReadIndexRequest { .. } => "ReadIndexRequest",
             Message::ReadIndexResponse { .. } => "ReadIndexResponse",
             Message::TimeoutNow { .. } => "TimeoutNow",
-            Message::PreVoteGrantedIfUnanimous { .. } => "PreVoteGrantedIfUnanimous",
-            Message::VoteGrantedIfUnanimous => "VoteGrantedIfUnanimous",
-            Message::StartRequest { .. } => "StartRequest",
-            Message::DialsRequest => "DialsRequest",
-            Message::Dialed { .. } => "Dialed",
             Message::Priority { .. } => "Priority",
         }
     }

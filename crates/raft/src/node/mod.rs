@@ -62,8 +62,7 @@ pub use events::{
 };
 pub use membership::{
     AddressUrls, Change, ChangeError, Configuration, ConfigurationError, ConfigurationParts,
-    Learner, LearnerPlan, RecordedStart, Reservation, ReservationChange, ReservedRole, Start,
-    Voter,
+    Learner, LearnerPlan, RecordedStart, Reservation, ReservationChange, ReservedRole, Voter,
 };
 pub use message::{CampaignReason, Envelope, Message};
 pub use quorum::{Quorum, VoteResult, majority};
@@ -163,12 +162,9 @@ pub struct Node {
     replacements: Option<Configuration>,
     /// The commands that the leader elected by a relocation appends at the start of its term.
     first_commands: Vec<Payload>,
-    /// The start from which the messages of each other server come.
-    starts: BTreeMap<Member, Start>,
-    /// The nonce of the start that another server has reached at each voter's address.
-    dialed_by_others: BTreeMap<Member, u64>,
-    /// The remaining ticks during which a start that does not count is expected to be recorded.
-    record_ticks_left: u32,
+    /// Whether the vote of this term went to the process that now speaks for its candidate. Only
+    /// then may it be granted again, because a copy of the candidate can have another log.
+    is_vote_repeatable: bool,
     /// A leader that lacked a committed entry. All messages are ignored from then on.
     forked_leader: Option<NodeId>,
     durability: Durability,
@@ -217,7 +213,6 @@ impl Node {
         self.tick_orphans();
         self.tick_priority();
         self.space.tick();
-        self.record_ticks_left = self.record_ticks_left.saturating_sub(1);
         let is_election_stalled = self.is_storing_vote() && self.known_leader().is_none();
         let timeout_ticks = self.read_index_timeout_ticks();
         match &mut self.role {
@@ -270,9 +265,6 @@ impl Node {
             Message::RepairResponse { entries, missing, compacted } => {
                 return self.on_repair_response(from, &entries, &missing, compacted);
             }
-            // Reports of dialed connections do not depend on the term either.
-            Message::DialsRequest => return self.on_dials_request(from),
-            Message::Dialed { member, nonce } => return self.on_dialed(member, nonce),
             message => message,
         };
         match &message {
@@ -283,10 +275,6 @@ impl Node {
             }
             Message::PreVoteGranted { campaign } => {
                 let answer = VoteAnswer::Granted;
-                return self.on_vote_answer(from, *campaign, VoteKind::PreVote, answer);
-            }
-            Message::PreVoteGrantedIfUnanimous { campaign } => {
-                let answer = VoteAnswer::GrantedIfUnanimous;
                 return self.on_vote_answer(from, *campaign, VoteKind::PreVote, answer);
             }
             // A refusal carries the sender's current term. If that term is later, it is adopted
@@ -335,9 +323,6 @@ impl Node {
             Message::VoteGranted => {
                 self.on_vote_answer(from, term, VoteKind::Vote, VoteAnswer::Granted)
             }
-            Message::VoteGrantedIfUnanimous => {
-                self.on_vote_answer(from, term, VoteKind::Vote, VoteAnswer::GrantedIfUnanimous)
-            }
             Message::VoteRefused => {
                 self.on_vote_answer(from, term, VoteKind::Vote, VoteAnswer::Refused)
             }
@@ -375,19 +360,14 @@ impl Node {
                 self.on_read_index_response(boot, counter, index);
             }
             Message::TimeoutNow { last } => self.on_timeout_now(from, last),
-            Message::StartRequest { member } => _ = self.append_starts(Some(member)),
             Message::Priority { priority } => self.on_priority(from, priority),
             // Only the term of these messages matters here, and it has already been adopted.
             Message::StaleTerm
             | Message::PreVoteRequest { .. }
             | Message::PreVoteGranted { .. }
-            | Message::PreVoteGrantedIfUnanimous { .. }
             | Message::PreVoteRefused { .. } => {}
             // `step_by_term` handles these messages before it compares terms.
-            Message::RepairRequest { .. }
-            | Message::RepairResponse { .. }
-            | Message::DialsRequest
-            | Message::Dialed { .. } => {}
+            Message::RepairRequest { .. } | Message::RepairResponse { .. } => {}
         }
     }
 

@@ -246,7 +246,7 @@ impl Node {
             None if voter.member == me => heartbeat_seq,
             None => 0,
         };
-        let acked = self.reached_by_quorum(acked);
+        let acked = self.membership.current().quorum().reached(acked).unwrap_or(0);
         let Role::Leader(leader) = &mut self.role else { return };
         for (index, waiter) in leader.pending_reads.take_confirmed(acked) {
             match waiter {
@@ -278,7 +278,7 @@ impl Node {
         // server is still in the term. If the two form a quorum, no later leader can have been
         // elected before the reads began, so no heartbeat round is needed.
         let is_witness = |voter: &Voter| voter.member == from || voter.member == self.config.me;
-        if self.commit >= leader.term_start && self.is_quorum(is_witness) {
+        if self.commit >= leader.term_start && self.membership.current().quorum().has(is_witness) {
             self.send(from, Message::ReadIndexResponse { boot, counter, index: self.commit });
         } else if let Role::Leader(leader) = &mut self.role {
             leader.pending_reads.queue(ReadWaiter::Remote { member: from, boot, counter });

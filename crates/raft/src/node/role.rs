@@ -78,9 +78,6 @@ pub(super) struct Leader {
     pub(super) progress: BTreeMap<Member, Progress>,
     /// The index of the empty entry with which this leader began its term.
     pub(super) term_start: Index,
-    /// Whether this leader needed a unanimous vote because no majority has dialed its start. It may
-    /// then be running on a copy of a data directory.
-    pub(super) is_undialed: bool,
     pub(super) heartbeat_elapsed: u32,
     pub(super) pending_reads: PendingReads,
     /// The last index and the size in bytes of each uncommitted batch of proposals.

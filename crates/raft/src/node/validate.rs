@@ -62,9 +62,9 @@ fn check_envelope(envelope: &Envelope, me: Member) -> Result<(), &'static str> {
     }
     let (highest, terms): (Index, &[Term]) = match message {
         Message::PreVoteRequest { campaign, last } => (last.index, &[*campaign, last.term]),
-        Message::PreVoteGranted { campaign }
-        | Message::PreVoteGrantedIfUnanimous { campaign }
-        | Message::PreVoteRefused { campaign } => (Index(0), &[*campaign]),
+        Message::PreVoteGranted { campaign } | Message::PreVoteRefused { campaign } => {
+            (Index(0), &[*campaign])
+        }
         Message::VoteRequest { last, .. } | Message::TimeoutNow { last } => {
             (last.index, &[last.term])
         }
@@ -94,11 +94,7 @@ fn check_envelope(envelope: &Envelope, me: Member) -> Result<(), &'static str> {
         Message::SnapshotRequest { after } => (*after, &[]),
         Message::ReadIndexResponse { index, .. } => (*index, &[]),
         Message::VoteGranted
-        | Message::VoteGrantedIfUnanimous
         | Message::VoteRefused
-        | Message::StartRequest { .. }
-        | Message::DialsRequest
-        | Message::Dialed { .. }
         | Message::Priority { .. }
         | Message::StaleTerm
         | Message::HeartbeatAck { .. }

@@ -3,7 +3,7 @@
 use super::{Completion, Replica, Token};
 use crate::node::{
     AddressUrls, Change, Configuration, Index, Member, Payload, ProposeError, ReservationChange,
-    Start, Term,
+    Term,
 };
 use crate::storage::state_machine::StateMachine;
 
@@ -41,19 +41,25 @@ impl<M: StateMachine> Replica<M> {
         self.node.raise_term(term);
     }
 
-    /// See [`Node::on_start`](crate::node::Node::on_start).
-    pub fn on_start(&mut self, member: Member, start: Start) {
-        self.node.on_start(member, start);
+    /// See [`Node::begin_unreported`](crate::node::Node::begin_unreported).
+    pub fn begin_unreported(&mut self, change: &Change) -> bool {
+        self.node.begin_unreported(change)
     }
 
-    /// See [`Node::record_starts`](crate::node::Node::record_starts).
-    pub fn record_starts(&mut self) -> bool {
-        self.node.record_starts()
+    /// See [`Node::remove_learner`](crate::node::Node::remove_learner).
+    pub fn remove_learner(&mut self, member: Member) -> bool {
+        self.node.remove_learner(member)
     }
 
-    /// See [`Node::replace_incarnation`](crate::node::Node::replace_incarnation).
-    pub fn replace_incarnation(&mut self, member: Member) -> bool {
-        self.node.replace_incarnation(member)
+    /// See [`Node::remove_recorded_starts`](crate::node::Node::remove_recorded_starts).
+    pub fn remove_recorded_starts(&mut self) -> bool {
+        self.node.remove_recorded_starts()
+    }
+
+    /// Makes this server ignore all messages until it restarts, because `leader` lacks an entry that
+    /// is committed here.
+    pub fn refuse_fork(&mut self, leader: Member) {
+        self.node.refuse_fork(leader);
     }
 
     /// See [the method of the node](crate::node::Node::set_replacements_after_rollback).

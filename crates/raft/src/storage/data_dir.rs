@@ -15,7 +15,7 @@ use wal::{Disk, File};
 
 use super::atomic_file::{lock_data_dir, replace_file};
 use super::data_loss_marker::{read_data_loss_marker, write_data_loss_marker};
-use super::identity::{Identity, IdentityError, IdentityFile, Stage};
+use super::identity::{Identity, IdentityError, IdentityFile, Stage, SuccessionCause};
 use super::peer_epochs::{self, PeerEpochs};
 use super::unreadable_segments::{
     UnreadableSegments, clear_unreadable_segments, unreadable_segments,
@@ -159,8 +159,12 @@ impl DataDir {
     ///
     /// # Errors
     /// The disk failed. The next start finds either the old or the new incarnation.
-    pub fn reincarnate(&mut self, incarnation: Incarnation) -> Result<(), DataDirError> {
-        Ok(self.identity.reincarnate(incarnation)?)
+    pub fn reincarnate(
+        &mut self,
+        incarnation: Incarnation,
+        cause: SuccessionCause,
+    ) -> Result<(), DataDirError> {
+        Ok(self.identity.reincarnate(incarnation, cause)?)
     }
 
     /// Removes the previous incarnation from the identity. Call it once the cluster permanently
@@ -268,7 +272,7 @@ fn act_on_rollback_report(
         let what = "a peer has reported that the directory was rolled back".to_owned();
         return Err(DataDirError::LostHistory { path: disk.path(""), what });
     }
-    identity.reincarnate(identity.identity().member.incarnation.after_rollback(draw().0))?;
+    identity.reincarnate(draw(), SuccessionCause::Rollback)?;
     disk.remove(ROLLBACK_REPORT).and_then(|()| disk.sync()).map_err(io)
 }
 

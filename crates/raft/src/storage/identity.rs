@@ -11,7 +11,8 @@
 //!  12  recovery u32         16  sequence u64       24  incarnation u64
 //!  32  boot u64             40  founding [u8; 16]  56  name [u8; 32]
 //!  88  log u128, zero if there is none yet                            104  nonce u64
-//! 112  previous incarnation u64, zero if there is none                 120  zeros
+//! 112  previous incarnation u64, zero if there is none
+//! 120  why that incarnation ended, u8: 1 for a move, 2 for a rollback  121  zeros
 //! 508  crc32 of the 508 bytes before it
 //! ```
 //!
@@ -35,6 +36,7 @@
 
 use std::io;
 
+use serde::{Deserialize, Serialize};
 use wal::{Disk, File, LogId};
 
 use super::atomic_file::replace_file;
@@ -112,7 +114,25 @@ pub struct Identity {
     pub recovery: u32,
     /// The previous incarnation, if the server has changed its incarnation and kept its log; see
     /// [`DataDir::reincarnate`](super::DataDir::reincarnate).
-    pub previous: Option<Incarnation>,
+    pub previous: Option<Predecessor>,
+}
+
+/// The incarnation that a data directory has given up.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct Predecessor {
+    /// That incarnation.
+    pub incarnation: Incarnation,
+    /// Why it ended.
+    pub cause: SuccessionCause,
+}
+
+/// Why a data directory has given up an incarnation.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub enum SuccessionCause {
+    /// The directory has lost nothing. Usually this server or other servers have new addresses.
+    Move = 1,
+    /// This directory, or too many others, were replaced with older copies.
+    Rollback = 2,
 }
 
 impl Identity {
@@ -252,9 +272,13 @@ impl IdentityFile {
     }
 
     /// Durably records a new incarnation, and keeps the current one as `previous`.
-    pub(super) fn reincarnate(&mut self, incarnation: Incarnation) -> Result<(), IdentityError> {
-        let Member { id, incarnation: previous } = self.identity.member;
-        let (member, previous) = (Member { id, incarnation }, Some(previous));
+    pub(super) fn reincarnate(
+        &mut self,
+        incarnation: Incarnation,
+        cause: SuccessionCause,
+    ) -> Result<(), IdentityError> {
+        let previous = Some(Predecessor { incarnation: self.identity.member.incarnation, cause });
+        let member = Member { incarnation, ..self.identity.member };
         self.write_both(Identity { member, previous, ..self.identity.clone() })
     }
 
@@ -311,7 +335,10 @@ fn encode(sequence: u64, identity: &Identity) -> [u8; SECTOR] {
     }
     sector.resize(NONCE_AT, 0);
     sector.extend_from_slice(&identity.nonce.to_le_bytes());
-    sector.extend_from_slice(&identity.previous.map_or(0, |previous| previous.0).to_le_bytes());
+    if let Some(Predecessor { incarnation, cause }) = identity.previous {
+        sector.extend_from_slice(&incarnation.0.to_le_bytes());
+        sector.push(cause as u8);
+    }
     sector.resize(SECTOR - 4, 0);
     let checksum = crc32fast::hash(&sector);
     sector.extend_from_slice(&checksum.to_le_bytes());
@@ -336,7 +363,14 @@ fn decode(sector: &[u8; SECTOR]) -> Option<Sector> {
         Some(u64::from_le_bytes(body.get(offset..offset + 8)?.try_into().ok()?))
     };
     let version = u16::from_le_bytes(body.get(8..10)?.try_into().ok()?);
-    let previous = Incarnation(number(PREVIOUS_AT)?);
+    let (incarnation, previous) = (number(24)?, number(PREVIOUS_AT)?);
+    let cause = match body.get(PREVIOUS_AT + 8)? {
+        2 => SuccessionCause::Rollback,
+        // Release 0.2.0 stored no cause, but kept the upper 32 bits after a rollback.
+        0 if incarnation >> 32 == previous >> 32 => SuccessionCause::Rollback,
+        _ => SuccessionCause::Move,
+    };
+    let previous = Predecessor { incarnation: Incarnation(previous), cause };
     let previous = (version >= VERSION + VERSION_WITH_PREVIOUS).then_some(previous);
     let recovery = match version - previous.map_or(0, |_| VERSION_WITH_PREVIOUS) {
         VERSION => 0,
@@ -356,7 +390,7 @@ fn decode(sector: &[u8; SECTOR]) -> Option<Sector> {
     };
     let name = body.get(56..56 + usize::from(*body.get(11)?))?;
     let id = NodeId::new(std::str::from_utf8(name).ok()?).ok()?;
-    let member = Member { id, incarnation: Incarnation(number(24)?) };
+    let member = Member { id, incarnation: Incarnation(incarnation) };
     let (boot, nonce) = (Boot(number(32)?), number(NONCE_AT)?);
     Some(Sector::Valid(number(16)?, Identity { member, boot, nonce, stage, recovery, previous }))
 }
@@ -409,9 +443,25 @@ mod tests {
     }
 
     #[test]
+    fn a_rollback_that_release_0_2_0_has_stored_is_recognized_by_the_upper_bits() {
+        let present = identity().member.incarnation.0;
+        for (flipped, cause) in [(1, SuccessionCause::Rollback), (1 << 32, SuccessionCause::Move)] {
+            let previous = Predecessor { incarnation: Incarnation(present ^ flipped), cause };
+            let written = Identity { previous: Some(previous), ..identity() };
+            let mut sector = encode(3, &written);
+            sector[PREVIOUS_AT + 8] = 0;
+            let checksum = crc32fast::hash(&sector[..SECTOR - 4]);
+            sector[SECTOR - 4..].copy_from_slice(&checksum.to_le_bytes());
+            assert!(matches!(decode(&sector), Some(Sector::Valid(3, read)) if read == written));
+        }
+    }
+
+    #[test]
     fn a_previous_incarnation_has_versions_of_its_own() {
         for (recovery, version) in [(0, 8), (3, 9)] {
-            let moved = Identity { previous: Some(Incarnation(5)), recovery, ..identity() };
+            let previous =
+                Predecessor { incarnation: Incarnation(5), cause: SuccessionCause::Move };
+            let moved = Identity { previous: Some(previous), recovery, ..identity() };
             let sector = encode(3, &moved);
             assert_eq!((sector[8], sector[112]), (version, 5));
             assert!(matches!(decode(&sector), Some(Sector::Valid(3, read)) if read == moved));

@@ -32,6 +32,8 @@ pub struct DataDirReport {
     pub is_identity_damaged: bool,
     /// The initial cluster, if it is readable.
     pub initial_cluster: Option<InitialCluster>,
+    /// Whether the server has ever been connected to another one.
+    pub has_peers: bool,
     /// The reasons why a start would fail, other than the contents of the log. Each is a
     /// [`DataDirError::LostHistory`].
     pub lost: Vec<DataDirError>,
@@ -97,6 +99,7 @@ impl DataDirReport {
             identity: None,
             is_identity_damaged: false,
             initial_cluster: None,
+            has_peers: false,
             lost: Vec::new(),
             log: None,
             active_dir: None,
@@ -114,6 +117,7 @@ impl DataDirReport {
         };
         let log = subdirectory(LOG)?;
         report.snapshots = subdirectory(SNAPSHOTS)?;
+        report.has_peers = super::PeerEpochs::has_peers_in(active_dir);
         report.note(check_data_loss_marker(active_dir, log.as_deref()))?;
         if let Some(Some(file)) = report.note(find_identity(disk, log.as_deref()))? {
             report.is_identity_damaged = file.was_repaired();

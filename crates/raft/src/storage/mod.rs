@@ -44,6 +44,7 @@ mod presence;
 mod quarantine;
 mod quorum_loss;
 mod reserved_space;
+mod rivals;
 mod segment_prealloc;
 mod snapshot_export;
 mod snapshot_file;
@@ -66,7 +67,7 @@ pub use data_loss_marker::{
 pub use entry::entry_kind;
 pub use floor::{Floor, FloorWrite};
 pub use hard_state::decode_hard_state;
-pub use identity::{BootId, Identity, IdentityError, Stage};
+pub use identity::{BootId, Identity, IdentityError, Predecessor, Stage, SuccessionCause};
 pub use inspect::DataDirReport;
 #[doc(hidden)]
 pub use inspect::{DamagedFile, FileRole, SnapshotHealth};

@@ -82,6 +82,7 @@ pub enum MessageBody<'a> {
     SnapshotRequest {
         after: Index,
     },
+    // Only release 0.2.0 sends the next five messages.
     PreVoteGrantedIfUnanimous {
         campaign: Term,
     },
@@ -154,13 +155,6 @@ impl<'m> MessageBody<'m> {
             Message::PreVoteRefused { campaign } => MessageBody::PreVoteRefused { campaign },
             Message::VoteRequest { last, reason } => MessageBody::VoteRequest { last, reason },
             Message::VoteGranted => MessageBody::VoteGranted,
-            Message::PreVoteGrantedIfUnanimous { campaign } => {
-                MessageBody::PreVoteGrantedIfUnanimous { campaign }
-            }
-            Message::VoteGrantedIfUnanimous => MessageBody::VoteGrantedIfUnanimous,
-            Message::StartRequest { member } => MessageBody::StartRequest { member },
-            Message::DialsRequest => MessageBody::DialsRequest,
-            Message::Dialed { member, nonce } => MessageBody::Dialed { member, nonce },
             Message::Priority { priority } => MessageBody::Priority { priority },
             Message::VoteRefused => MessageBody::VoteRefused,
             Message::Append { previous, ref entries, commit, heartbeat_seq } => {
@@ -211,12 +205,13 @@ impl<'m> MessageBody<'m> {
             MessageBody::VoteRequest { last, reason } => Message::VoteRequest { last, reason },
             MessageBody::VoteGranted => Message::VoteGranted,
             MessageBody::PreVoteGrantedIfUnanimous { campaign } => {
-                Message::PreVoteGrantedIfUnanimous { campaign }
+                Message::PreVoteGranted { campaign }
             }
-            MessageBody::VoteGrantedIfUnanimous => Message::VoteGrantedIfUnanimous,
-            MessageBody::StartRequest { member } => Message::StartRequest { member },
-            MessageBody::DialsRequest => Message::DialsRequest,
-            MessageBody::Dialed { member, nonce } => Message::Dialed { member, nonce },
+            MessageBody::VoteGrantedIfUnanimous => Message::VoteGranted,
+            // Only the term of these messages still has a meaning.
+            MessageBody::StartRequest { .. }
+            | MessageBody::DialsRequest
+            | MessageBody::Dialed { .. } => Message::StaleTerm,
             MessageBody::Priority { priority } => Message::Priority { priority },
             MessageBody::VoteRefused => Message::VoteRefused,
             MessageBody::Append { previous, commit, heartbeat_seq, entries } => {

@@ -6,10 +6,6 @@
 //! reincarnate 2 3             s2 and s3 take other incarnations, s2' and s3', and keep their disks
 //! copy 3 / swap 3             a copy of the disk of s3 is made / takes the place of s3, and back
 //! replacements 1 2            s1 and s2 hear that the servers as they are replace all voters
-//! dialed 3 by 1 2             s1 and s2 have reached the present start of s3 at its address
-//! undialed 3 by 1 2           they hear that start, but cannot dial it
-//! record 1                    s1 has the starts recorded that do not count there
-//! counts 1 2                  whose starts count on these servers
 //! change 1 add 4              s1 is asked to add s4 (also: learn 4, promote 4, remove 4,
 //!                             replace 3 4, and replace 3 3 once s3 is s3')
 //! reserve 1 voter 4           s1 is asked to reserve the address of s4, as number 4 (also:
@@ -23,7 +19,7 @@ use std::fmt::Write;
 
 use raft::node::{
     Boot, Change, Config, Configuration, Incarnation, Member, NodeId, Reservation,
-    ReservationChange, ReservedRole, Start, Voter,
+    ReservationChange, ReservedRole, Voter,
 };
 
 use super::server::Server;
@@ -47,12 +43,6 @@ impl Cluster {
             "copy" => self.copy(server_id(arguments.first())?),
             "swap" => self.swap(server_id(arguments.first())?),
             "replacements" => self.replacements(arguments),
-            "dialed" => self.hear_start(arguments, true),
-            "undialed" => self.hear_start(arguments, false),
-            "record" => {
-                self.server(server_id(arguments.first())?)?.node().map(|it| _ = it.record_starts())
-            }
-            "counts" => self.counts(arguments, output),
             "change" => self.change(arguments, output),
             "reserve" => self.reserve(arguments, output),
             "claim" => self.claim(arguments, output),
@@ -110,26 +100,6 @@ impl Cluster {
         let replacements = replacements.map_err(|error| error.to_string())?;
         for id in arguments {
             self.server(server_id(Some(id))?)?.node()?.set_replacements(replacements.clone());
-        }
-        Ok(())
-    }
-
-    pub fn hear_start(&mut self, arguments: &[&str], is_dialed: bool) -> Outcome {
-        let [id, "by", hearers @ ..] = arguments else { return Err("heard by whom?".into()) };
-        let server = self.server(server_id(Some(id))?)?;
-        let (member, start) = (server.member(), Start { nonce: server.nonce(), is_dialed });
-        for id in hearers {
-            self.server(server_id(Some(id))?)?.node()?.on_start(member, start);
-        }
-        Ok(())
-    }
-
-    pub fn counts(&mut self, arguments: &[&str], output: &mut String) -> Outcome {
-        for id in arguments {
-            let node = self.server(server_id(Some(id))?)?.node()?;
-            let counted = node.configuration().members().filter(|member| node.counts(*member));
-            let counted = Vec::from_iter(counted.map(|member| member.id.to_string()));
-            let _ = writeln!(output, "{} counts {}", node.me().id, counted.join(" "));
         }
         Ok(())
     }

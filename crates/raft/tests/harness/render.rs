@@ -16,10 +16,7 @@ pub fn envelope(envelope: &Envelope) -> String {
     let details = match message {
         Message::PreVoteRequest { campaign, last } => format!("campaign={campaign} last={last}"),
         Message::Priority { priority } => priority.to_string(),
-        Message::StartRequest { member } | Message::Dialed { member, .. } => member.id.to_string(),
-        Message::PreVoteGranted { campaign }
-        | Message::PreVoteGrantedIfUnanimous { campaign }
-        | Message::PreVoteRefused { campaign } => {
+        Message::PreVoteGranted { campaign } | Message::PreVoteRefused { campaign } => {
             format!("campaign={campaign}")
         }
         Message::VoteRequest { last, reason: CampaignReason::ElectionTimeout }
@@ -29,11 +26,7 @@ pub fn envelope(envelope: &Envelope) -> String {
         Message::VoteRequest { last, reason: CampaignReason::Transfer } => {
             format!("last={last} by transfer")
         }
-        Message::VoteGranted
-        | Message::VoteGrantedIfUnanimous
-        | Message::VoteRefused
-        | Message::DialsRequest
-        | Message::StaleTerm => String::new(),
+        Message::VoteGranted | Message::VoteRefused | Message::StaleTerm => String::new(),
         Message::Append { previous, entries, commit, heartbeat_seq } => {
             let entries: Vec<String> = entries.iter().map(entry).collect();
             format!(

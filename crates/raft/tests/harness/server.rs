@@ -84,10 +84,6 @@ impl Server {
         self.config.me
     }
 
-    pub fn nonce(&self) -> u64 {
-        self.config.nonce
-    }
-
     /// Loses everything that was not completed.
     pub fn crash(&mut self) {
         self.node = None;
@@ -117,7 +113,6 @@ impl Server {
     pub fn restart(&mut self) {
         self.config.boot = Boot(self.config.boot.0 + 1);
         self.seed += 100;
-        self.config.nonce = self.seed;
         self.start();
     }
 

@@ -2,7 +2,7 @@
 //! stands; across restarts, the term is never below one that the server has spoken in, and a vote
 //! once told stands for its term.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use raft::node::{Index, Member, Node, Term};
 
@@ -27,8 +27,6 @@ pub struct Progress {
     spoken: BTreeMap<Member, Term>,
     /// Whom each member has voted for, as it told the candidate.
     votes: BTreeMap<(Member, Term), Member>,
-    /// The votes that count only in a unanimous election.
-    conditional_votes: BTreeSet<(Member, Term, Member)>,
     /// How often it was checked.
     pub checked: u64,
 }
@@ -85,18 +83,6 @@ impl Progress {
     /// Whether the member told this candidate that it has its vote.
     pub fn has_voted(&self, voter: Member, term: Term, candidate: Member) -> bool {
         self.votes.get(&(voter, term)) == Some(&candidate)
-            || self.conditional_votes.contains(&(voter, term, candidate))
-    }
-
-    /// The member has voted for a candidate whose start it does not count.
-    pub fn on_conditional_vote(&mut self, voter: Member, term: Term, to: Member) {
-        self.conditional_votes.insert((voter, term, to));
-    }
-
-    /// The member has legitimately forgotten its terms and votes.
-    pub fn forget(&mut self, member: Member) {
-        self.spoken.remove(&member);
-        self.votes.retain(|(voter, _), _| *voter != member);
     }
 
     /// The member told a candidate that it has its vote.

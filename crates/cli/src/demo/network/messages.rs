@@ -94,12 +94,10 @@ fn indexes_of(message: &Message) -> (Option<u64>, Option<u64>) {
 fn kind_of(message: &Message) -> &'static str {
     match message {
         Message::PreVoteRequest { .. } => "pre-vote-request",
-        Message::PreVoteGranted { .. } | Message::PreVoteGrantedIfUnanimous { .. } => {
-            "pre-vote-granted"
-        }
+        Message::PreVoteGranted { .. } => "pre-vote-granted",
         Message::PreVoteRefused { .. } => "pre-vote-refused",
         Message::VoteRequest { .. } => "vote-request",
-        Message::VoteGranted | Message::VoteGrantedIfUnanimous => "vote-granted",
+        Message::VoteGranted => "vote-granted",
         Message::VoteRefused => "vote-refused",
         Message::Append { entries, .. } if entries.is_empty() => "heartbeat",
         Message::Append { .. } => "append",
@@ -112,9 +110,6 @@ fn kind_of(message: &Message) -> &'static str {
         Message::SnapshotOffer { .. } => "snapshot-offer",
         Message::TimeoutNow { .. } => "timeout-now",
         Message::AppendAcceptedInPart { .. }
-        | Message::StartRequest { .. }
-        | Message::DialsRequest
-        | Message::Dialed { .. }
         | Message::Priority { .. }
         | Message::RepairRequest { .. }
         | Message::RepairResponse { .. }

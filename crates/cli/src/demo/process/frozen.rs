@@ -18,7 +18,7 @@ pub(super) fn admit(inputs: Vec<Input>, node: &Node, postponed: &mut Vec<Input>)
             Input::Message(envelope) => hold(envelope),
             // Connections close and open in real time.
             Input::LeaderCrashed(..) => {}
-            Input::Restarted(_) | Input::Started(..) => postponed.push(input),
+            Input::Restarted(_) => postponed.push(input),
             // The servers' own entries would appear in the middle of an experiment.
             Input::Propose(_, payload) if records_time(&payload.bytes) => {}
             Input::Propose(_, ref payload) if publishes_urls(&payload.bytes) => {

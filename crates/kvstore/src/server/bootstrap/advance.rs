@@ -4,35 +4,36 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use raft::BootstrapRunner;
 use raft::bootstrap::{self, InitialCluster, NextStep, Progress};
-use raft::storage::{DataDir, TornTail};
+use raft::storage::{DataDir, Stage, TornTail};
 use tokio::time::Instant;
 
 use super::{BootstrapState, blocked_reason};
 use crate::clock::unix_time;
 use crate::peer_identity::RETRY_AFTER;
 use crate::server::error::ServeError;
+use crate::server::etcd_cluster_id;
 use crate::server::events::Event;
 use crate::server::events::event_log::EventLog;
 use crate::server::local::{LocalMember, Phase};
-use crate::server::peer::{OwnAddress, Peers};
+use crate::server::peer::Peers;
 use crate::server::replica::{RunningReplica, clock_since};
 use crate::server::settings::Settings;
 use crate::server::state::Server;
 use crate::server::warnings::new_cluster::missing_data_warning;
 use crate::service::Machine;
 use crate::store::{Store, StoreLimits};
+use crate::wire::handshake::PeerHello;
 
 /// The pause before the kernel retransmits the first packet of a dial.
 const SYN_INTERVAL: Duration = Duration::from_secs(1);
 
 impl Settings {
     /// The bootstrap of a server with these settings.
-    pub(crate) fn bootstrap_runner(&self, cluster: &str, data_dir: DataDir) -> BootstrapRunner {
+    pub(crate) fn bootstrap(&self, cluster: &str, data_dir: &DataDir) -> bootstrap::Bootstrap {
         let (me, cluster) = (data_dir.identity().member, cluster.to_owned());
         let agreed = data_dir.initial_cluster().cloned();
-        let bootstrap = match &self.join {
+        match &self.join {
             None => {
                 let servers = self.initial_servers.clone();
                 let bootstrap = bootstrap::Bootstrap::new(me, cluster, servers, agreed);
@@ -48,8 +49,7 @@ impl Settings {
                 let cluster = Some(cluster).filter(|name| !name.is_empty());
                 bootstrap::Bootstrap::joining(me, self.initial_address.clone(), cluster, agreed)
             }
-        };
-        BootstrapRunner::new(bootstrap, data_dir)
+        }
     }
 }
 
@@ -94,6 +94,23 @@ impl Server {
             runner.end_discovery();
         }
         self.advance_bootstrap()
+    }
+
+    /// Makes an empty server with etcd's flags wait to join a cluster that was taken over, if that
+    /// cluster dials it. The name of such a cluster contains etcd's cluster ID, which the flags lack.
+    pub(crate) fn follow_taken_over_cluster(&mut self, hello: &PeerHello) {
+        let local = &mut self.local;
+        let is_meant = hello.to.is_empty() || hello.to == local.me.id.as_str();
+        if self.settings.config.node.prefer_listed_addr
+            && is_meant
+            && hello.cluster_id.is_some()
+            && etcd_cluster_id(&hello.cluster).is_some()
+            && etcd_cluster_id(&local.cluster).is_none()
+            && local.data_dir().is_some_and(|it| it.identity().stage == Stage::New)
+        {
+            local.cluster.clone_from(&hello.cluster);
+            local.stop_bootstrap();
+        }
     }
 
     /// Announces this server to every member of the cluster that it may join.
@@ -160,7 +177,7 @@ impl Server {
         let clock = clock_since(self.local.started.into_std());
         let running = RunningReplica::start(data_dir, cluster, recovered, &self.settings, clock)?;
         self.local.phase = Phase::Running(Box::new(running));
-        self.own_address = OwnAddress::load(&mut self.local, &self.events, &self.failures);
+        self.on_log_loaded();
         self.local.leaderless_since = Instant::now();
         self.peers.on_members_changed();
         // Connections made before have not said which cluster this server belongs to.

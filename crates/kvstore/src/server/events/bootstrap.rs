@@ -97,8 +97,8 @@ impl fmt::Display for JoinInstructions<'_> {
             KnownAs::OtherIncarnation => write!(
                 f,
                 "cluster {name:?} lists {id} with a different data directory. If its disk is not \
-                 mounted, mount it and restart {id}. If the data is lost, run `kvctl member \
-                 replace {id}`"
+                 mounted, mount it and restart {id}. Otherwise {id} waits until a leader replaces \
+                 the member"
             ),
             KnownAs::Member => {
                 write!(f, "cluster {name:?} lists {id}; waiting for the leader to send the log")

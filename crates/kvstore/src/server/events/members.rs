@@ -8,8 +8,8 @@ use super::description::{Names, event};
 use crate::event::field::Field;
 use crate::event::record::Record;
 
-/// Event `members`: The membership changed. `starts` lists the members whose starts the cluster has
-/// recorded.
+/// Event `members`: The membership changed. `starts` lists the members whose starts a leader of
+/// release 0.2.0 has recorded.
 pub(super) fn changed(index: Index, configuration: &Configuration) -> Record {
     let ids = |voters: &[Voter]| -> Field {
         Field::Servers(voters.iter().map(|voter| voter.member.id).collect())

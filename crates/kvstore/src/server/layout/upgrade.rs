@@ -40,8 +40,8 @@ const NOTE: &str = "kvctl moves its files into member/kvctl when it next stops o
 
 /// The server's files. Others belong to the operator and stay, and so does the certificate of
 /// auto-TLS, which clients may read.
-fn is_state(name: &str) -> bool {
-    const NAMES: [&str; 19] = [
+pub(in crate::server) fn is_state(name: &str) -> bool {
+    const NAMES: [&str; 21] = [
         IDENTITY,
         "founding",
         "founded-at",
@@ -53,6 +53,8 @@ fn is_state(name: &str) -> bool {
         "lost-history",
         "restoring",
         "stale-address",
+        "origin",
+        "rivals",
         "snapshots",
         "log",
         "log.link",
@@ -62,7 +64,7 @@ fn is_state(name: &str) -> bool {
         "reset-root.result",
         "force-new-cluster.done",
     ];
-    const NUMBERED: [&str; 3] = ["identity.before-", "recovered-", "log.backup-"];
+    const NUMBERED: [&str; 4] = ["set-aside-", "identity.before-", "recovered-", "log.backup-"];
     NAMES.contains(&name.strip_suffix(".new").unwrap_or(name))
         || NUMBERED.iter().any(|prefix| is_numbered(name, prefix))
 }

@@ -153,6 +153,10 @@ impl Meter {
         }
     }
 
+    pub(super) fn on_member_replaced(&mut self) {
+        self.counters.member_replacements += 1;
+    }
+
     /// Counts a response. `now_us` is `now` as a timestamp.
     #[inline]
     pub(super) fn on_response(

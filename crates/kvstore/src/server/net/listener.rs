@@ -20,6 +20,8 @@ use super::stream_listener::{StreamListener, UNIX_REMOTE, probe_when_idle};
 use super::{peer_http, relay};
 use crate::frontend::{ConnectionSlot, Layer, NewClient, WorkerPool};
 use crate::peer_identity::{PeerSession, read_hello};
+use crate::server::membership::probe;
+use crate::server::peer::dial;
 use crate::server::peer::{self, PeerCredential};
 use crate::server::platform;
 use crate::server::state::{Server, SharedServer};
@@ -30,6 +32,7 @@ use crate::transport::buffered_socket::BufferedSocket;
 use crate::wire::frame::{self, Frame, FrameError, HANDSHAKE_FRAME_BYTES_MAX};
 use crate::wire::handshake::{ClusterClaim, Refused, RefusedReason, Role, level_of_version};
 use crate::wire::relay::{DUPLEX_HELLO, Directions, RELAY_HELLO, Relayed, fingerprint};
+use crate::wire::standing::PROBE_HELLO;
 use crate::wire::texts::TLS_REQUIRED;
 use crate::wire::{Message, PROTOCOL_VERSION_MAX};
 
@@ -324,6 +327,7 @@ impl Reception {
             Accepted::Peer(session) => {
                 return peer::inbound::serve(server, socket, session, certificate, input).await;
             }
+            Accepted::Probe(_) => return probe::respond(server, &socket).await,
             Accepted::Snapshots(session) => {
                 return peer::snapshots::serve(server, socket, session, certificate, input).await;
             }
@@ -370,7 +374,7 @@ async fn admit(
             return Ok(limits.admit_relayed().await);
         }
         Accepted::Client { .. } | Accepted::Relay(_) => return Ok(limits.admit_client().await),
-        Accepted::Peer(peer) | Accepted::Snapshots(peer) => peer,
+        Accepted::Peer(peer) | Accepted::Probe(peer) | Accepted::Snapshots(peer) => peer,
     };
     let is_member = server.borrow().local.is_listed(peer.member.id);
     let kind = if is_member { ServerKind::Member } else { ServerKind::UnknownServer };
@@ -388,6 +392,8 @@ enum Accepted {
     Snapshots(PeerSession),
     /// The same, on a connection that carries the bytes of one of its clients.
     Relay(PeerSession),
+    /// The same, which only requests the standing of this server.
+    Probe(PeerSession),
 }
 
 /// Reads the hello, and checks that the credential of the connection allows its role.
@@ -472,6 +478,7 @@ fn identify(server: &SharedServer, opened: &Opened) -> Result<(u16, Accepted), R
         let text = "this server is shutting down";
         return Err(Refused::new(RefusedReason::ShuttingDown, text));
     }
+    let flags = opened.first.as_ref().map_or(0, |it| it.request_id);
     let accepted = match role {
         Role::Client(claim) => {
             let needs_auth = check_access(&server, opened)?;
@@ -479,15 +486,18 @@ fn identify(server: &SharedServer, opened: &Opened) -> Result<(u16, Accepted), R
             Accepted::Client { needs_auth }
         }
         Role::Peer(hello) if opened.begins_relay() => {
-            Accepted::Relay(server.check_hello(&hello, version)?)
+            Accepted::Relay(server.check_hello(&hello, version, dial::Purpose::Relay)?)
+        }
+        Role::Peer(hello) if flags == PROBE_HELLO => {
+            Accepted::Probe(server.check_hello(&hello, version, dial::Purpose::Probe)?)
         }
         Role::Peer(hello) => {
-            let mut session = server.check_hello(&hello, version)?;
-            session.is_duplex = opened.first.as_ref().is_ok_and(|it| it.request_id == DUPLEX_HELLO);
+            let mut session = server.check_hello(&hello, version, dial::Purpose::Raft)?;
+            session.is_duplex = flags == DUPLEX_HELLO;
             Accepted::Peer(session)
         }
         Role::Snapshots(hello) => {
-            let session = server.check_hello(&hello, version)?;
+            let session = server.check_hello(&hello, version, dial::Purpose::Snapshots)?;
             server.peers.check_snapshot_connections()?;
             Accepted::Snapshots(session)
         }
@@ -505,7 +515,7 @@ fn welcome(
     let to_peer = || server.peers.known.welcome_to_peer(&local, version);
     let (welcome, relays) = match accepted {
         Accepted::Client { .. } => (local.welcome(version), true),
-        Accepted::Peer(_) | Accepted::Snapshots(_) => (to_peer(), false),
+        Accepted::Peer(_) | Accepted::Probe(_) | Accepted::Snapshots(_) => (to_peer(), false),
         Accepted::Relay(_) => (to_peer(), true),
     };
     let is_full = slot.refusal().is_some();

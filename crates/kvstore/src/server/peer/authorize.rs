@@ -23,6 +23,7 @@ use super::join_requests::JoinRequest;
 use super::open_connection::OpenConnection;
 use super::{Peers, server_addresses};
 use crate::config::{Config, TlsConfig, Url, host_of, is_loopback};
+use crate::peer_identity::PeerSession;
 use crate::server::bootstrap::BootstrapState;
 use crate::server::local::{LocalMember, Phase};
 use crate::server::tls::{PeerCertificate, Port, Rejections};
@@ -254,7 +255,7 @@ impl Authorizer {
         Err(refusal)
     }
 
-    /// A server that searches for its cluster sends the requests of a client, without its ID.
+    /// A moved server of release 0.2.0 searches for its cluster as a client, without its ID.
     fn authorize_server(&self, local: &LocalMember, peer: &PeerCredential) -> Result<(), String> {
         let certificate = &peer.certificate;
         self.check_usage(certificate)?;
@@ -279,6 +280,19 @@ impl Authorizer {
         self.permission_of(local, peer, connection.session.member.id).unwrap_or_else(|refusal| {
             self.rejections.report(Port::Native, peer.remote, refusal);
             Permission::None
+        })
+    }
+
+    /// Whether the standing of a probed server is credible. Its certificate must be one that could
+    /// speak for its ID.
+    pub(in crate::server) fn may_report(
+        &self,
+        local: &LocalMember,
+        credential: Option<&PeerCredential>,
+        peer: &PeerSession,
+    ) -> bool {
+        credential.is_none_or(|it| {
+            self.permission_of(local, it, peer.member.id) == Ok(Permission::Member)
         })
     }
 

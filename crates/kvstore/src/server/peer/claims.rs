@@ -48,7 +48,6 @@ pub(crate) async fn run(server: SharedServer) {
         }
         invitations.send(&server);
         server.borrow_mut().record_configured_urls();
-        server.borrow_mut().record_starts();
         sleep(CHECK_INTERVAL).await;
     }
 }

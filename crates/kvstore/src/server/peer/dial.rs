@@ -13,7 +13,6 @@ use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
 use super::other_program::OtherProgram;
-use super::relocation::Listing;
 use super::{PeerCredential, ack_timeout};
 use crate::config::{TlsMode, Url, host_of, socket_path};
 use crate::peer_identity::{OTHER_NAME, PeerSession};
@@ -28,6 +27,7 @@ use crate::transport::buffered_socket::BufferedSocket;
 use crate::wire::frame::{self, HANDSHAKE_FRAME_BYTES_MAX};
 use crate::wire::handshake::{Answer, Hello, Refused, RefusedReason, Role, Timing, VersionRange};
 use crate::wire::relay::{DUPLEX_HELLO, Directions, RELAY_HELLO};
+use crate::wire::standing::PROBE_HELLO;
 
 /// How long an IP address may take to accept a connection. The lookup has its own limit. A dial is
 /// retried at once, so a longer wait would only leave longer pauses between the kernel's SYNs.
@@ -42,14 +42,14 @@ const NEXT_URL_AFTER: Duration = Duration::from_millis(100);
 
 /// What a connection is for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Purpose {
+pub(in crate::server) enum Purpose {
     /// Raft's messages, and what servers say of themselves.
     Raft,
     /// Snapshots.
     Snapshots,
     /// The bytes of one client.
     Relay,
-    /// Only the handshake, which tells both sides whether they belong to different clusters.
+    /// The standing of the other side. The handshake also shows whether the clusters differ.
     Probe,
 }
 
@@ -66,7 +66,7 @@ impl Scheme {
     }
 }
 
-pub(super) enum ConnectError {
+pub(in crate::server) enum ConnectError {
     /// The machine is there, and no process listens at the address.
     NobodyListens,
     /// The lookup or the connection has failed, for this reason.
@@ -137,21 +137,21 @@ impl From<io::Error> for ConnectError {
 }
 
 /// A connection after its handshake.
-pub(super) struct Handshaken {
-    pub(super) socket: Rc<BufferedSocket>,
+pub(in crate::server) struct Handshaken {
+    pub(in crate::server) socket: Rc<BufferedSocket>,
     /// Who answered.
-    pub(super) session: PeerSession,
+    pub(in crate::server) session: PeerSession,
     /// Its certificate, if peers are verified.
-    pub(super) certificate: Option<PeerCredential>,
+    pub(in crate::server) certificate: Option<PeerCredential>,
     /// Its heartbeat interval and election timeout.
     pub(super) timing: Timing,
     /// What was read beyond the handshake.
-    pub(super) input: BytesMut,
+    pub(in crate::server) input: BytesMut,
 }
 
 /// Connects and shakes hands with the server at an address, which is that of `to` if it is known
 /// who listens there. Of several URLs of that server, the first that succeeds is used.
-pub(super) async fn connect(
+pub(in crate::server) async fn connect(
     server: &SharedServer,
     to: Option<&ServerAddr>,
     address: &str,
@@ -351,13 +351,16 @@ async fn shake_hands(
     let socket = Rc::new(socket);
     let (me, hello) = (server.borrow().local.me, server.borrow().local.identity().hello_to(to));
     let epoch = DirEpoch::from(hello.epoch);
+    let may_count_undialed = {
+        let local = &server.borrow().local;
+        local.membership.may_count_undialed(&local.own())
+    };
     let (role, flags) = match purpose {
-        // A server that has moved must be missed, so that it takes another incarnation.
-        Purpose::Raft if Listing::has_moved(&server.borrow().local) => (Role::Peer(hello), 0),
-        Purpose::Raft => (Role::Peer(hello), DUPLEX_HELLO),
+        Purpose::Raft if may_count_undialed => (Role::Peer(hello), DUPLEX_HELLO),
+        Purpose::Raft => (Role::Peer(hello), 0),
         Purpose::Snapshots => (Role::Snapshots(hello), 0),
         Purpose::Relay => (Role::Peer(hello), RELAY_HELLO),
-        Purpose::Probe => (Role::Peer(hello), 0),
+        Purpose::Probe => (Role::Peer(hello), PROBE_HELLO),
     };
     let hello = Hello { versions: VersionRange::OURS, role };
     socket
@@ -372,6 +375,10 @@ async fn shake_hands(
         });
     };
     let (answer, directions) = answer?;
+    if me != server.borrow().local.me {
+        let reason = "this server has taken a new incarnation";
+        return Err(ConnectError::Unreachable(reason.to_owned()));
+    }
     match answer {
         Answer::Welcome(_) if purpose == Purpose::Relay && !directions.relays => {
             Err(ConnectError::Refused("this release accepts no relayed clients".to_owned()))
@@ -395,11 +402,6 @@ async fn shake_hands(
             let session = server.borrow().local.identity().check_welcome(id, address, &welcome);
             let session = session.map_err(ConnectError::Refused)?;
             check_name(certificate.as_ref(), session.member.id, address)?;
-            // This server may have taken another incarnation meanwhile.
-            if me != server.borrow().local.me {
-                let reason = "this server has taken a new incarnation";
-                return Err(ConnectError::Unreachable(reason.to_owned()));
-            }
             Ok(Handshaken { socket, session, certificate, timing: welcome.timing, input })
         }
     }

@@ -12,6 +12,7 @@ use tokio::time::Instant;
 
 use super::authorize::Permission;
 use super::connections::LeaderCrashCheck;
+use super::dial::Purpose;
 use super::open_connection::OpenConnection;
 use super::verify::verify_by_dial_back;
 use super::{PeerCredential, Peers, one_way};
@@ -90,9 +91,6 @@ pub(super) async fn read_messages(
     let note_leader = |message: &PeerMessage| {
         if let PeerMessage::Raft { term, message: Message::Append { .. }, .. } = message {
             *led = Some(*term);
-        }
-        if matches!(message, PeerMessage::Raft { .. }) {
-            connection.is_receiving.set(true);
         }
         Ok(())
     };
@@ -336,18 +334,30 @@ impl Peers {
 
 impl Server {
     /// Checks the hello of another server. An event or a warning says what it did wrong.
-    pub(crate) fn check_hello(
+    pub(in crate::server) fn check_hello(
         &mut self,
         hello: &PeerHello,
         version: u16,
+        purpose: Purpose,
     ) -> Result<PeerSession, Refused> {
+        if purpose == Purpose::Raft {
+            self.follow_taken_over_cluster(hello);
+        }
         let Some((local, epochs)) = self.local.identity_and_epochs() else {
             let text = "this server has stopped";
             return Err(Refused::new(RefusedReason::ShuttingDown, text));
         };
-        let session = local.check_hello(epochs, hello);
+        let session = match purpose {
+            Purpose::Probe => local.check_probe(hello),
+            _ => local.check_hello(epochs, hello),
+        };
         let error = match session.and_then(|session| local.check_version(session, version)) {
-            Ok(session) => return Ok(session),
+            Ok(session) => {
+                if hello.to_incarnation == Some(self.local.me.incarnation.0) {
+                    self.on_dialed();
+                }
+                return Ok(session);
+            }
             Err(error) => error,
         };
         let mut text = error.to_string();
@@ -444,7 +454,6 @@ impl Server {
                 // A server that is added to a cluster learns it by the first part of its log.
                 let is_member = !matches!(self.local.phase, Phase::Bootstrapping(_));
                 if is_member || self.join_by_append(&connection.session, &message)? {
-                    self.report_starts();
                     let envelope = Envelope { from, to: self.local.me, term, message };
                     self.inbox.push(Input::Message(envelope));
                 }
@@ -480,7 +489,7 @@ impl Server {
             {
                 self.learn_address(connection, &cluster);
                 if self.peers.is_verified(&self.local, &connection.session) {
-                    self.removal.notice(&self.local, &self.events, &cluster);
+                    self.on_reported_members(&cluster);
                 }
             }
             (status, Phase::Running(_)) => {
@@ -493,7 +502,7 @@ impl Server {
 
     fn learn_address(&mut self, from: &Rc<OpenConnection>, cluster: &ClusterInfo) {
         if self.peers.is_verified(&self.local, &from.session)
-            && !self.local.is_removed_from(&cluster.members)
+            && !self.local.own().is_removed_from(&cluster.members)
         {
             self.events.log(etcd::peer_connected(from.session.member.id));
         }

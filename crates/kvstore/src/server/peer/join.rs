@@ -78,7 +78,11 @@ impl Server {
         from: &PeerSession,
         message: &Message,
     ) -> Result<bool, ServeError> {
-        let Phase::Bootstrapping(runner) = &mut self.local.phase else { return Ok(false) };
+        // A damaged directory is set aside only after the addition is committed.
+        let (Phase::Bootstrapping(runner), None) = (&mut self.local.phase, &self.local.damaged)
+        else {
+            return Ok(false);
+        };
         let cluster = from.cluster.map(ClusterId);
         let Some(joined) = runner.join_by_append(cluster, message, &self.settings.log)? else {
             return Ok(false);

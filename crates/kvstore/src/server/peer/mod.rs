@@ -18,9 +18,6 @@
 //! - `reachability.rs` finds out whether the machine of a silent leader is gone.
 //! - `other_program.rs` tells other programs apart that listen where a server should.
 //! - `former_members.rs` looks for the cluster from which this one was recovered.
-//! - `rollback.rs` is what happens when others report that this server's directory is an older
-//!   copy.
-//! - `relocate.rs` lets a server come back whose address has changed.
 //! - `overview.rs` exchanges the reports of the cluster overview (`report_cache.rs`), and
 //!   `activity.rs` those of `kvctl top`.
 //! - `rehearsal.rs` tests the connections of a takeover's members, before their servers exist.
@@ -40,23 +37,17 @@ pub(super) mod former_members;
 pub(super) mod inbound;
 pub(super) mod join;
 mod join_requests;
-mod member_reports;
 mod one_way;
 mod open_connection;
 mod other_program;
 pub(super) mod outbound;
 mod overview;
-mod own_address;
 pub(super) mod ping;
 pub(super) mod reachability;
 pub(super) mod rehearsal;
 pub(super) mod relay;
-pub(super) mod relocate;
-mod relocation;
 pub(super) mod repair;
 mod report_cache;
-mod rollback;
-mod rollback_state;
 mod send_buffer;
 mod snapshot_channel;
 pub(super) mod snapshots;
@@ -77,10 +68,7 @@ use tokio::time::Instant;
 use self::connections::PeerConnections;
 pub(super) use self::credential::PeerCredential;
 use self::join_requests::{JoinRequest, JoinRequests};
-pub(super) use self::own_address::OwnAddress;
-pub(super) use self::relocation::Relocation;
 use self::report_cache::ReportCache;
-pub(super) use self::rollback_state::Rollback;
 use super::local::LocalMember;
 use crate::config::Config;
 use crate::peer_identity::{KnownPeers, SILENCE_MAX};
@@ -132,6 +120,12 @@ impl Peers {
         self.members_changed.notify_one();
     }
 
+    /// Accepts and dials a member that the log does not list.
+    pub(super) fn add_peer(&mut self, member: Member, address: &str) {
+        self.known.add_address(member, address);
+        self.dial_new_addresses();
+    }
+
     /// Dials the addresses that were learned since the last call.
     fn dial_new_addresses(&mut self) {
         if self.known.take_new_addresses() {
@@ -157,7 +151,7 @@ impl Peers {
     }
 
     /// Ends every connection. Those that are needed are made anew.
-    fn close_connections(&mut self) {
+    pub(super) fn close_connections(&mut self) {
         for socket in std::mem::take(&mut self.sockets).iter().filter_map(Weak::upgrade) {
             socket.close();
         }
@@ -246,7 +240,7 @@ impl Peers {
 }
 
 /// The servers of a configuration that have valid IDs.
-fn server_addresses(config: &Config) -> Vec<ServerAddr> {
+pub(super) fn server_addresses(config: &Config) -> Vec<ServerAddr> {
     let servers = config.servers.iter().filter_map(|server| {
         Some(ServerAddr { id: NodeId::new(&server.id).ok()?, address: server.address.clone() })
     });

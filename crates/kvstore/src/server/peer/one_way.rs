@@ -6,8 +6,6 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use raft::bootstrap::ServerAddr;
-use raft::driver::Input;
-use raft::node::Node;
 use tokio::time::{Instant, sleep};
 
 use super::connections::PeerConnection;
@@ -16,7 +14,6 @@ use super::verify::verify_session;
 use crate::peer_identity::PeerSession;
 use crate::server::state::{Server, SharedServer};
 use crate::server::warnings::PeerWarning;
-use crate::store::FeatureLevel;
 use crate::wire::texts::CHECK_THE_NETWORK;
 
 /// How often an accepted connection checks whether it is needed for sending.
@@ -55,8 +52,10 @@ impl Server {
             self.local.bootstrap_status().inspect(|status| rival.send_bootstrap_status(status));
             return false;
         }
-        let Some((local, epochs)) = self.local.identity_and_epochs() else { return false };
-        self.peers.known.admit_undialed(&local, epochs, peer, &at.address)
+        let is_admitted =
+            self.peers.known.admit_undialed(&self.local.identity(), peer, &at.address);
+        self.report_changed_processes();
+        is_admitted
     }
 
     /// Makes an accepted connection the one on which this server sends, if it has no better one.
@@ -100,44 +99,12 @@ impl Server {
         connection.open.borrow().as_ref().is_none_or(is_outdated).then(|| Rc::clone(connection))
     }
 
-    /// Whether both this server and a peer send on the same connection.
-    pub(in crate::server) fn has_one_way_link(&self) -> bool {
-        let is_shared = |open: &Rc<OpenConnection>| open.is_receiving.get();
-        self.peers.connections.iter().any(|it| it.open.borrow().as_ref().is_some_and(is_shared))
-    }
-
     /// An accepted connection has ended.
     pub(super) fn stop_sending_on(&self, open: &Rc<OpenConnection>) {
         for connection in self.peers.connections.iter() {
             if connection.open.borrow_mut().take_if(|it| Rc::ptr_eq(it, open)).is_some() {
                 connection.count_disconnect();
             }
-        }
-    }
-
-    /// Tells the node from which starts the following messages come.
-    pub(super) fn report_starts(&mut self) {
-        while self.local.running().is_some()
-            && let Some((member, start)) = self.peers.known.take_new_start()
-        {
-            self.inbox.push(Input::Started(member, start));
-        }
-    }
-
-    /// The leader records a new start in the turn in which it hears it. The record then commits no
-    /// later than the first write through that member, after which the next one may be stopped.
-    pub(in crate::server) fn record_new_starts(&mut self) {
-        if self.local.node().is_some_and(Node::awaits_record) && self.local.as_leader().is_some() {
-            self.record_starts();
-        }
-    }
-
-    /// Has the leader record the starts that do not count here.
-    pub(super) fn record_starts(&mut self) {
-        if self.local.level() >= FeatureLevel::FENCES
-            && self.local.replica_mut().is_some_and(|replica| replica.record_starts())
-        {
-            self.inbox.wake();
         }
     }
 }

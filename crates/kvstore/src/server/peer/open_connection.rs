@@ -28,8 +28,6 @@ pub(super) struct OpenConnection {
     pub(super) new_bytes: Cell<u64>,
     /// When it last carried much data.
     pub(super) last_bulk: Cell<Option<Instant>>,
-    /// The other side sends its Raft messages on it.
-    pub(super) is_receiving: Cell<bool>,
     pub(super) pings: Pings,
     is_to_flush: Cell<bool>,
 }
@@ -50,7 +48,7 @@ impl OpenConnection {
         session: PeerSession,
         certificate: Option<PeerCredential>,
     ) -> Rc<Self> {
-        let (ack_timeout, new_bytes, last_bulk, is_receiving, is_to_flush) = Default::default();
+        let (ack_timeout, new_bytes, last_bulk, is_to_flush) = Default::default();
         Rc::new(Self {
             socket,
             session,
@@ -58,7 +56,6 @@ impl OpenConnection {
             ack_timeout,
             new_bytes,
             last_bulk,
-            is_receiving,
             pings: Pings::default(),
             is_to_flush,
         })

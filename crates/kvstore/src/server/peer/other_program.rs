@@ -5,7 +5,7 @@ use std::fmt;
 
 /// What answered a dial and is no kvctl server.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum OtherProgram {
+pub(in crate::server) enum OtherProgram {
     Http,
     Tls,
     Ssh,

@@ -16,7 +16,7 @@ use super::crash_check::CrashCheckResult;
 use super::dial::{ConnectError, Handshaken, Purpose, connect, read_late_answer};
 use super::open_connection::OpenConnection;
 use super::other_program::OtherProgram;
-use super::{Peers, Relocation, inbound, snapshots};
+use super::{Peers, inbound, snapshots};
 use crate::event::record::{Level, Record};
 use crate::peer_identity::{RETRY_AFTER, rollback_evidence};
 use crate::server::events::Event;
@@ -39,8 +39,8 @@ pub(crate) async fn follow_members(server: SharedServer) {
     let changed = Rc::clone(&server.borrow().peers.members_changed);
     loop {
         let new = {
-            let Server { peers, local, relocation, .. } = &mut *server.borrow_mut();
-            peers.follow(local, relocation)
+            let Server { peers, local, .. } = &mut *server.borrow_mut();
+            peers.follow(local)
         };
         for connection in new {
             spawn_local(snapshots::run(Rc::clone(&server), Rc::clone(&connection)));
@@ -60,9 +60,9 @@ pub(crate) async fn follow_members(server: SharedServer) {
 impl Peers {
     /// Makes the connections fit the servers that there are; returns the new ones. It first forgets
     /// the learned addresses that the log lists, and those of peers that are not heard any more.
-    fn follow(&mut self, local: &LocalMember, relocation: &Relocation) -> Vec<Rc<PeerConnection>> {
+    fn follow(&mut self, local: &LocalMember) -> Vec<Rc<PeerConnection>> {
         let mut known = std::mem::take(&mut self.known);
-        let is_needed = |id| relocation.is_searching || self.is_heard(id);
+        let is_needed = |id| local.membership.is_searching() || self.is_heard(id);
         known.forget_learned_addresses(&local.identity(), is_needed);
         self.known = known;
         let peers = self.peers_to_dial(local);
@@ -251,8 +251,7 @@ async fn serve(
             PeerWarning::RolledBack,
             format!(
                 "{id} runs on a data directory that was rolled back: {}. No messages are sent to \
-                 it until it has rejoined as a new member. If it does not, start it with an empty \
-                 directory and --join, then run `kvctl member replace {id}`",
+                 it until it has rejoined as a new member",
                 rollback_evidence(session.epoch, seen)
             ),
         )),

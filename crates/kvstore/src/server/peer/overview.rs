@@ -4,10 +4,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use raft::node::{Index, Member, Node, Position};
+use raft::node::{Incarnation, Index, Member, Node, NodeId, Position};
 
 use super::Peers;
-use super::member_reports::identity_of;
 use super::report_cache::{Exchange, REPORT_AGE_MAX};
 use crate::server::local::{LocalMember, Phase};
 use crate::server::state::Server;
@@ -75,6 +74,10 @@ impl Server {
             }
         }
     }
+}
+
+fn identity_of(listed: &response::Member) -> Option<Member> {
+    Some(Member { id: NodeId::new(&listed.id).ok()?, incarnation: Incarnation(listed.incarnation) })
 }
 
 impl Peers {

@@ -123,7 +123,10 @@ fn a_disk_that_fails_here_says_nothing_of_the_other_servers_directory() {
 fn a_server_that_was_turned_back_is_told_which_start_was_seen() {
     let (server, mut failed) = server(&SimDisk::new());
     assert_eq!(meet(&server, &hello(4)), Some(EpochCheck::Current));
-    let refused = server.borrow_mut().check_hello(&hello(3), PROTOCOL_VERSION_MAX).unwrap_err();
+    let refused = server
+        .borrow_mut()
+        .check_hello(&hello(3), PROTOCOL_VERSION_MAX, Purpose::Raft)
+        .unwrap_err();
     assert_eq!(refused.reason, RefusedReason::RolledBack { seen: hello(4).epoch });
     assert!(failed.try_recv().is_err());
 }
@@ -133,10 +136,14 @@ fn a_copy_that_counts_to_the_same_start_is_another_directory() {
     let (server, _failed) = server(&SimDisk::new());
     assert_eq!(meet(&server, &hello(4)), Some(EpochCheck::Current));
     let again = Epoch { nonce: 7, ..hello(4).epoch };
-    let refused =
-        server.borrow_mut().check_hello(&hello_of(again), PROTOCOL_VERSION_MAX).unwrap_err();
+    let refused = server
+        .borrow_mut()
+        .check_hello(&hello_of(again), PROTOCOL_VERSION_MAX, Purpose::Raft)
+        .unwrap_err();
     assert_eq!(refused.reason, RefusedReason::RolledBack { seen: hello(4).epoch });
-    assert!(server.borrow_mut().check_hello(&hello(4), PROTOCOL_VERSION_MAX).is_ok());
+    assert!(
+        server.borrow_mut().check_hello(&hello(4), PROTOCOL_VERSION_MAX, Purpose::Raft).is_ok()
+    );
 }
 
 #[test]
@@ -144,12 +151,24 @@ fn a_copy_that_does_not_know_a_term_in_which_its_server_was_heard_was_made_befor
     let (server, _failed) = server(&SimDisk::new());
     let epoch = |boot, term| Epoch { term, ..hello(boot).epoch };
     assert_eq!(meet(&server, &hello_of(epoch(4, 8))), Some(EpochCheck::Current));
-    let refused =
-        server.borrow_mut().check_hello(&hello_of(epoch(5, 7)), PROTOCOL_VERSION_MAX).unwrap_err();
+    let refused = server
+        .borrow_mut()
+        .check_hello(&hello_of(epoch(5, 7)), PROTOCOL_VERSION_MAX, Purpose::Raft)
+        .unwrap_err();
     assert_eq!(refused.reason, RefusedReason::RolledBack { seen: epoch(4, 8) });
     // That start stays refused, whatever it hears meanwhile; another directory may come.
-    assert!(server.borrow_mut().check_hello(&hello_of(epoch(5, 8)), PROTOCOL_VERSION_MAX).is_err());
-    assert!(server.borrow_mut().check_hello(&hello_of(epoch(6, 8)), PROTOCOL_VERSION_MAX).is_ok());
+    assert!(
+        server
+            .borrow_mut()
+            .check_hello(&hello_of(epoch(5, 8)), PROTOCOL_VERSION_MAX, Purpose::Raft)
+            .is_err()
+    );
+    assert!(
+        server
+            .borrow_mut()
+            .check_hello(&hello_of(epoch(6, 8)), PROTOCOL_VERSION_MAX, Purpose::Raft)
+            .is_ok()
+    );
 }
 
 #[test]
@@ -159,10 +178,16 @@ fn who_only_introduces_itself_leaves_no_trace() {
     assert!(
         server
             .borrow_mut()
-            .check_hello(&hello_of(Epoch { term: 9, ..hello(2_000).epoch }), PROTOCOL_VERSION_MAX)
+            .check_hello(
+                &hello_of(Epoch { term: 9, ..hello(2_000).epoch }),
+                PROTOCOL_VERSION_MAX,
+                Purpose::Raft
+            )
             .is_ok()
     );
-    assert!(server.borrow_mut().check_hello(&hello(4), PROTOCOL_VERSION_MAX).is_ok());
+    assert!(
+        server.borrow_mut().check_hello(&hello(4), PROTOCOL_VERSION_MAX, Purpose::Raft).is_ok()
+    );
     assert_eq!(meet(&server, &hello(5)), Some(EpochCheck::Restarted));
     let leap = meet(&server, &hello(1 << 40));
     assert_eq!(
@@ -373,8 +398,8 @@ async fn a_member_list_from_before_a_server_was_added_does_not_remove_it() {
             // The log has the first member list, but not yet the entry that adds s4.
             server.local.me = member("s4");
         }
-        server.removal.notice(&server.local, &server.events, &report);
-        let warning = server.removal.warning(&server.local);
+        server.on_reported_members(&report);
+        let warning = server.membership_warning();
         assert_eq!(warning.is_none(), is_catching_up, "{warning:?}");
     }
 }

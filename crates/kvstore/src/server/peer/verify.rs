@@ -1,5 +1,5 @@
-//! Finds out by dials of this server's own who the others are: a start of another server counts
-//! when a dial has reached it and it is recorded durably.
+//! Dials the listed address of a peer that has connected, to find out whether the same process
+//! responds there. [`peer_identity`](crate::peer_identity) has the rules.
 
 use std::io;
 use std::time::Duration;
@@ -46,11 +46,29 @@ impl Server {
         let (local, epochs) = self.local.identity_and_epochs()?;
         let recorded = self.peers.known.record_dial(&local, epochs, peer, address);
         let check = self.report_disk_failure(recorded)?;
-        if check == EpochCheck::Restarted && self.local.running().is_some() {
-            self.inbox.push(Input::Restarted(peer.member));
-            self.inbox.wake();
-        }
+        self.report_changed_processes();
         Some(check)
+    }
+
+    /// Tells the node for which members another process speaks now.
+    pub(super) fn report_changed_processes(&mut self) {
+        while let Some(member) = self.peers.known.take_changed_process() {
+            if self.local.running().is_some() {
+                self.inbox.push(Input::Restarted(member));
+                self.inbox.wake();
+            }
+        }
+    }
+
+    /// Records durably that two processes of a member have run at the same time, if they have.
+    fn note_rival(&mut self, caller: &PeerSession, dialed: &PeerSession) {
+        let contested = self.peers.known.note_rival(&self.local.identity(), caller, dialed);
+        if let Some((members, data_dir)) = contested.zip(self.local.data_dir())
+            && let Err(error) = data_dir.note_contested_members(members)
+        {
+            // A full disk must not stop the server, which still has the record in memory.
+            self.events.warn("data-directory", error.to_string());
+        }
     }
 
     /// Whether a message of a peer counts; see
@@ -59,7 +77,8 @@ impl Server {
         let Some((local, epochs)) = self.local.identity_and_epochs() else {
             return Decision::Ignore;
         };
-        let decision = local.decide(&mut self.peers.known, epochs, peer, message);
+        let Peers { known, connections, .. } = &mut self.peers;
+        let decision = local.decide(known, epochs, peer, message, |it| connections.is_open_to(it));
         self.peers.dial_new_addresses();
         self.report_disk_failure(decision).unwrap_or(Decision::Ignore)
     }
@@ -99,7 +118,7 @@ pub(super) async fn verify_by_dial_back(
     let started = Instant::now();
     let dials = async {
         while !is_decided() && started.elapsed() < VERIFY_TIMEOUT {
-            dial_back(server, &at).await;
+            dial_back(server, peer, &at).await;
             if !is_decided() {
                 sleep(RETRY_AFTER).await;
             }
@@ -121,9 +140,10 @@ pub(super) async fn verify_by_dial_back(
 
 /// Finds out who answers at an address. The connection that this server keeps to it may not have
 /// noticed yet that the start to which it led is gone, so this is another one.
-async fn dial_back(server: &SharedServer, at: &ServerAddr) {
+async fn dial_back(server: &SharedServer, caller: &PeerSession, at: &ServerAddr) {
     if let Ok(handshaken) = dial::connect(server, Some(at), &at.address, Purpose::Raft).await {
         server.borrow_mut().record_dial(&handshaken.session, &at.address);
+        server.borrow_mut().note_rival(caller, &handshaken.session);
         handshaken.socket.close();
     }
 }

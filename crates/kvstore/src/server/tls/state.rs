@@ -7,8 +7,6 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Instant;
 
-use rustls::ClientConfig;
-
 use super::credentials::Credentials;
 use super::lanes::Lanes;
 use super::paths::{Files, KeyPairFiles, NoCertificate, Paths};
@@ -101,14 +99,6 @@ impl ServerTls {
     /// Whether a client of the binary protocol may use plaintext.
     pub(in crate::server) fn accepts_plaintext_clients(&self) -> bool {
         self.config.transition.is_some() || !self.config.covers_native_clients()
-    }
-
-    /// The configuration with which this server sends the requests of a client to its peers. They
-    /// accept that only from a peer that they verify.
-    pub(in crate::server) fn client_config_for_peers(&self) -> Option<Arc<ClientConfig>> {
-        let is_verified = self.config.dials_peers_with_tls() && self.config.verifies_peers();
-        let credentials = self.credentials();
-        credentials.dialer.as_ref().filter(|_| is_verified).map(|it| Arc::clone(&it.config))
     }
 
     /// Why the files are not the ones in use.

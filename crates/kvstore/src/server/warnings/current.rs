@@ -62,15 +62,17 @@ impl Server {
     /// What keeps this server from doing all that it is there for.
     fn own_problems(&self) -> Vec<String> {
         let Server { local, peers, .. } = self;
-        let mut texts: Vec<String> =
-            self.removal.warning(local).into_iter().chain(self.rollback.warning()).collect();
+        let mut texts = Vec::from_iter(local.damaged.as_ref().map(|it| it.warning.clone()));
+        texts.extend(self.membership_warning());
         let running = match &local.phase {
             Phase::Running(running) => running,
             Phase::Bootstrapping(runner) => {
                 if let NextStep::Blocked(reason) = runner.step() {
                     texts.push(blocked_reason(&reason));
                 }
-                texts.extend(missing_data_warning(local));
+                if texts.is_empty() {
+                    texts.extend(missing_data_warning(local));
+                }
                 return texts;
             }
             Phase::Stopped => return texts,
@@ -100,7 +102,6 @@ impl Server {
         texts.extend(disk_problem(local));
         texts.extend(quota_problem(local, self.maintenance.quota()));
         texts.extend(unreachable_voters_warning(local, peers));
-        texts.extend(self.relocation.warning(local, self.tls.as_deref()));
         texts.extend(peers.reservation_warnings(local));
         texts.extend(new_cluster_warning(local, self.bootstrap.cluster_created_at()));
         texts
@@ -186,15 +187,7 @@ fn unreachable_voters_warning(local: &LocalMember, peers: &Peers) -> Option<Stri
         .map(|voter| format!("{} at {}", voter.member.id, voter.address))
         .collect();
     if voters.len() - unheard.len() > voters.len() / 2 {
-        let uncounted = voters.iter().filter(|it| !replica.node().counts(it.member));
-        let uncounted = Vec::from_iter(uncounted.map(|it| it.member.id.to_string())).join(", ");
-        return (!uncounted.is_empty()).then(|| {
-            format!(
-                "no leader: {uncounted} cannot be dialed, or could not before its last restart, so \
-                 the other voters must confirm that it is no copy; start all of them, or see \
-                 `kvctl help recovery`"
-            )
-        });
+        return None;
     }
     Some(format!(
         "no leader, and no messages from {}; {CHECK_THE_NETWORK} at these addresses",

@@ -32,7 +32,7 @@ pub(super) fn new_cluster_warning(local: &LocalMember, created_at: Option<u64>) 
 /// Why this server founds no cluster and waits: its directory is empty, and its configuration
 /// says that the cluster exists.
 pub(crate) fn missing_data_warning(local: &LocalMember) -> Option<String> {
-    let Phase::Bootstrapping(runner) = &local.phase else { return None };
+    let (Phase::Bootstrapping(runner), None) = (&local.phase, &local.damaged) else { return None };
     let (id, data, step) = (local.me.id, local.settings.data_path(), runner.step());
     if let NextStep::RequestJoin(cluster) = &step
         && cluster.known_as == KnownAs::OtherIncarnation
@@ -47,7 +47,7 @@ pub(crate) fn missing_data_warning(local: &LocalMember) -> Option<String> {
             "{} is empty, but cluster_exists is set in the configuration, so {id} waits \
              instead of bootstrapping a cluster. If its disk is not mounted or its data is in \
              another directory, fix that and restart {id}. If its data is lost, start the \
-             other servers, then run `kvctl member replace {id}`. Remove cluster_exists only \
+             other servers, whose leader then replaces {id}. Remove cluster_exists only \
              to create a new, empty cluster",
             data.display()
         )

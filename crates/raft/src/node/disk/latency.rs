@@ -133,7 +133,7 @@ impl Node {
     /// same slow disk, and the election would interrupt the reads too.
     fn others_are_a_quorum(&self) -> bool {
         let Role::Leader(leader) = &self.role else { return false };
-        self.is_quorum(|voter| {
+        self.membership.current().quorum().has(|voter| {
             let progress = leader.progress.get(&voter.member);
             progress.is_some_and(|it| it.silent_ticks() < self.config.election_ticks_min)
         })

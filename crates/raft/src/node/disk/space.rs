@@ -230,8 +230,7 @@ impl Node {
 
     /// Ticks that this server adds to its election timeout, so that others campaign first.
     pub(in crate::node) fn yield_ticks(&self) -> u32 {
-        let goes_last =
-            self.refused_proposal_bytes.is_some() || self.is_yielding() || self.is_hard_to_reach();
+        let goes_last = self.refused_proposal_bytes.is_some() || self.is_yielding();
         if goes_last { self.config.election_ticks_max } else { 0 }
     }
 }

@@ -22,7 +22,6 @@ use std::collections::BTreeMap;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(in crate::node) enum VoteAnswer {
     Granted,
-    GrantedIfUnanimous,
     Refused,
 }
 
@@ -160,28 +159,18 @@ impl Node {
 
     /// Starts the election after a quorum of pre-votes, or becomes the leader after a quorum of
     /// votes. Responses from servers that are not voters do not count.
-    ///
-    /// A vote that is `GrantedIfUnanimous` counts only if all voters have granted theirs. The
-    /// argument is in `membership::starts`.
     fn count_votes(&mut self) {
         let (Role::PreCandidate(campaign) | Role::Candidate(campaign)) = &self.role else {
             return;
         };
-        let answer = |voter: &Voter| campaign.votes.get(&voter.member).copied();
-        let granted = |voter: &Voter| answer(voter).is_some_and(|it| it != VoteAnswer::Refused);
-        let counts_me = |voter: &Voter| answer(voter) == Some(VoteAnswer::Granted);
-        let configuration = self.electorate();
-        let is_unanimous =
-            !configuration.voters().is_empty() && configuration.voting().all(granted);
+        let granted =
+            |voter: &Voter| campaign.votes.get(&voter.member) == Some(&VoteAnswer::Granted);
         // A lost campaign is not ended early. Like an undecided one, it is retried when the timer
         // expires.
-        if !(is_unanimous && self.trusts_unanimity() || self.is_won(counts_me)) {
-            if is_unanimous {
-                self.request_dials();
-            }
+        if !self.is_won(granted) {
             return;
         }
-        let is_undialed = !configuration.quorum().has(counts_me);
+        let configuration = self.electorate();
         let yes = configuration.voting().filter(|voter| granted(voter));
         let yes = yes.map(|voter| voter.member.id).collect();
         let total = configuration.voting().count();
@@ -189,9 +178,6 @@ impl Node {
             self.start_election(CampaignReason::ElectionTimeout);
         } else {
             self.become_leader(yes, u32::try_from(total).unwrap_or(u32::MAX));
-            if let Role::Leader(leader) = &mut self.role {
-                leader.is_undialed = is_undialed;
-            }
             self.append_replacements();
         }
     }

@@ -176,9 +176,7 @@ impl Node {
 
     /// The priority of a follower, or 0 until it has been healthy for long enough.
     pub(in crate::node) fn proven_priority(&self, leader: &Leader, member: Member) -> u8 {
-        let is_proven = |it: &&Contender| {
-            it.healthy_timeouts > self.priorities.wait_of(member) && self.counts(member)
-        };
+        let is_proven = |it: &&Contender| it.healthy_timeouts > self.priorities.wait_of(member);
         leader.contenders.get(&member).filter(is_proven).map_or(0, |it| it.priority)
     }
 }

@@ -82,7 +82,6 @@ impl Node {
         self.role = Role::Leader(Leader {
             progress: BTreeMap::new(),
             term_start: last.next(),
-            is_undialed: false,
             heartbeat_elapsed: 0,
             pending_reads: PendingReads::default(),
             uncommitted: std::collections::VecDeque::new(),

@@ -183,7 +183,7 @@ impl Node {
         let others = voters.filter_map(|voter| Some((voter, leader.progress.get(&voter)?)));
         // `max_by_key` returns the last of equal maxima, so the voters are iterated in reverse.
         let fitness = |(voter, progress): &(Member, &Progress)| {
-            let is_fit = self.counts(*voter) && !leader.unresponsive.contains(voter);
+            let is_fit = !leader.unresponsive.contains(voter);
             (is_fit, self.proven_priority(leader, *voter), progress.matched(), progress.seq_acked())
         };
         others.rev().max_by_key(fitness).map(|(voter, _)| voter)

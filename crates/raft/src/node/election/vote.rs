@@ -15,7 +15,7 @@ use crate::node::Node;
 use crate::node::events::{Event, VoteKind, VoteRefusal};
 use crate::node::message::Message;
 use crate::node::role::Role;
-use crate::node::types::{Incarnation, Member, Position, Term};
+use crate::node::types::{Member, Position, Term};
 
 impl Node {
     /// Handles a vote request of the current term.
@@ -33,30 +33,14 @@ impl Node {
             self.send(from, Message::VoteRefused);
             return;
         }
-        self.hard_state.vote = Some(self.ballot_for(from));
+        self.hard_state.vote = Some(from);
+        self.is_vote_repeatable = true;
         // Granting a vote restarts the election timer, which gives the candidate time to win. If
         // the candidate is already the known leader, this is a delayed duplicate of its request,
         // and this server keeps following it.
         let leader = self.known_leader().filter(|leader| *leader == from);
         self.follow(leader);
-        let vote =
-            if self.counts(from) { Message::VoteGranted } else { Message::VoteGrantedIfUnanimous };
-        self.send_when_durable(from, vote);
-    }
-
-    /// Returns the value that is stored as the vote for this candidate.
-    ///
-    /// A start that does not count may run on a copy of the candidate's data directory. Its nonce
-    /// is therefore mixed into the stored incarnation. The original and any other copy then appear
-    /// as different candidates, and cannot get the same vote again.
-    fn ballot_for(&self, candidate: Member) -> Member {
-        match self.starts.get(&candidate).filter(|_| !self.counts(candidate)) {
-            Some(start) => {
-                let incarnation = Incarnation(candidate.incarnation.0 ^ start.nonce.max(1));
-                Member { incarnation, ..candidate }
-            }
-            None => candidate,
-        }
+        self.send_when_durable(from, Message::VoteGranted);
     }
 
     /// Handles a pre-vote request. It changes neither the term, the vote nor the election timer, so
@@ -84,8 +68,7 @@ impl Node {
             refusal,
         });
         let answer = match refusal {
-            None if self.counts(from) => Message::PreVoteGranted { campaign },
-            None => Message::PreVoteGrantedIfUnanimous { campaign },
+            None => Message::PreVoteGranted { campaign },
             Some(_) => Message::PreVoteRefused { campaign },
         };
         // A pre-vote binds no server. The response still waits for pending writes, so that it
@@ -121,9 +104,9 @@ impl Node {
             return Some(VoteRefusal::StaleTerm(mine.term));
         }
         // Each server votes for one candidate per term, so at most one candidate can get a majority
-        // (3.4). The same candidate may get the vote again, since the response can be lost.
-        let ballot = self.ballot_for(from);
-        if let Some(vote) = mine.vote.filter(|vote| campaign == mine.term && *vote != ballot) {
+        // (3.4). The same process may get the vote again, since the response can be lost.
+        let is_spent = |vote: &Member| *vote != from || !self.is_vote_repeatable;
+        if let Some(vote) = mine.vote.filter(|vote| campaign == mine.term && is_spent(vote)) {
             return Some(VoteRefusal::VotedFor(vote.id));
         }
         // This is the election restriction (3.6.1). A committed entry is on a majority, so every
@@ -167,13 +150,34 @@ mod tests {
         Boot, Config, Configuration, DurableState, Incarnation, Index, NodeId, Voter,
     };
 
-    #[test]
-    fn a_log_below_its_floor_supports_only_candidates_that_reach_the_floor() {
-        let member = |id| Member { id: NodeId::new(id).unwrap(), incarnation: Incarnation(1) };
+    fn member(id: &str) -> Member {
+        Member { id: NodeId::new(id).unwrap(), incarnation: Incarnation(1) }
+    }
+
+    fn first_of_three() -> Node {
         let voter = |id| Voter { member: member(id), address: format!("{id}:1") };
         let voters = Configuration::new(["s1", "s2", "s3"].map(voter).into()).unwrap();
         let config = Config::new(member("s1"), Boot(1));
-        let mut node = Node::restore(config, DurableState::new(voters), 1).unwrap();
+        Node::restore(config, DurableState::new(voters), 1).unwrap()
+    }
+
+    #[test]
+    fn a_vote_is_repeated_only_to_the_process_that_has_received_it() {
+        let (mut node, candidate) = (first_of_three(), member("s2"));
+        let (term, last) = (node.term(), node.last());
+        node.on_vote_request(candidate, last);
+        node.on_restarted(member("s3"));
+        assert_eq!(node.vote_refusal(candidate, term, last), None);
+        node.on_restarted(candidate);
+        assert_eq!(
+            node.vote_refusal(candidate, term, last),
+            Some(VoteRefusal::VotedFor(candidate.id))
+        );
+    }
+
+    #[test]
+    fn a_log_below_its_floor_supports_only_candidates_that_reach_the_floor() {
+        let mut node = first_of_three();
         assert_eq!(node.campaign_blocker(), None);
 
         let at = |index, term| Position { index: Index(index), term: Term(term) };

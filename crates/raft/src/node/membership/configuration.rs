@@ -5,10 +5,9 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 
 use super::reservation::Reservations;
-use super::starts::RecordedStart;
 use super::urls::AddressUrls;
 use crate::node::quorum::Quorum;
 use crate::node::types::{Member, NodeId};
@@ -44,6 +43,18 @@ pub enum LearnerPlan {
         /// The voter that the promotion removes.
         replaces: Option<Member>,
     },
+}
+
+/// A process that release 0.2.0 has recorded in a configuration. Only members of that release act on
+/// such a record, and every change by a later release removes it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct RecordedStart {
+    /// The member that was started.
+    pub member: Member,
+    /// The random number that identifies the process.
+    pub nonce: u64,
+    /// Whether no other process of this member counts.
+    pub is_exclusive: bool,
 }
 
 /// The lists that make up a configuration, as they are encoded.
@@ -194,12 +205,26 @@ impl Configuration {
         Ok(self)
     }
 
-    /// This configuration as the successor of `previous`, whose reservations, URLs and recorded
-    /// starts it keeps.
+    /// This configuration as the successor of `previous`, whose reservations and URLs it keeps.
     pub(super) fn following(self, previous: &Self) -> Result<Self, ConfigurationError> {
         let reservations = previous.reservations.carried_into(&self);
         let next = Self { urls: previous.urls.clone(), ..self };
-        next.with_starts(previous.starts()).with_reservations(reservations)
+        next.with_reservations(reservations)
+    }
+
+    /// The recorded starts, in the order of the members.
+    #[must_use]
+    pub fn starts(&self) -> &[RecordedStart] {
+        self.starts.as_deref().map_or(&[], Vec::as_slice)
+    }
+
+    /// This configuration with those of `starts` that belong to its members.
+    #[must_use]
+    pub fn with_starts(mut self, starts: &[RecordedStart]) -> Self {
+        let of_member = |member| starts.iter().find(|it| it.member == member).copied();
+        let starts = Vec::from_iter(self.members().filter_map(of_member));
+        self.starts = (!starts.is_empty()).then(|| Arc::new(starts));
+        self
     }
 
     /// The member lists, from which another configuration can be built. They do not include
@@ -304,7 +329,7 @@ impl Configuration {
         self.parts.outgoing.clear();
         self.reservations = self.reservations.carried_into(self);
         self.drop_unused_urls();
-        *self = self.clone().with_starts(self.starts());
+        self.starts = None;
     }
 
     /// Encodes the configuration as a version byte followed by the lists in postcard format.
@@ -363,6 +388,18 @@ impl Configuration {
             .with_starts(&starts)
             .with_reservations(reservations)?
             .with_urls(&urls)
+    }
+}
+
+impl Serialize for Configuration {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.serialize_bytes(&self.encode())
+    }
+}
+
+impl<'de> Deserialize<'de> for Configuration {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        Self::decode(<&[u8]>::deserialize(deserializer)?).map_err(de::Error::custom)
     }
 }
 

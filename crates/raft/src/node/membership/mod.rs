@@ -8,7 +8,6 @@
 //!   its own removal.
 //! - `relocation`: how a server rejoins after its address has changed.
 //! - `reservation`: places for servers that have not started yet.
-//! - `starts`: which start of a member counts in quorums if the member cannot be dialed.
 //! - `urls`: the URLs through which a member's address is reached.
 
 mod change;
@@ -17,15 +16,14 @@ mod history;
 mod reconfiguration;
 mod relocation;
 mod reservation;
-mod starts;
 mod urls;
 
 pub use change::{Change, ChangeError};
 pub use configuration::{
-    Configuration, ConfigurationError, ConfigurationParts, Learner, LearnerPlan, Voter,
+    Configuration, ConfigurationError, ConfigurationParts, Learner, LearnerPlan, RecordedStart,
+    Voter,
 };
 pub use reservation::{Reservation, ReservationChange, ReservedRole};
-pub use starts::{RecordedStart, Start};
 
 pub(in crate::node) use history::Membership;
 pub(in crate::node) use reconfiguration::Reconfiguration;

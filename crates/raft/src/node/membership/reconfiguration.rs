@@ -83,6 +83,48 @@ impl Node {
         self.begin_requested(|current| current.joint_by(change))
     }
 
+    /// Like [`change_membership`](Self::change_membership), but the end of the change is not
+    /// reported. Returns whether it has begun.
+    pub fn begin_unreported(&mut self, change: &Change) -> bool {
+        self.begin_checked(|current| current.joint_by(change)).is_ok()
+    }
+
+    /// Begins to remove one incarnation that is a learner, and keeps the other incarnations of that
+    /// server. Returns whether the change has begun.
+    pub fn remove_learner(&mut self, member: Member) -> bool {
+        let joint = |current: &Configuration| {
+            current.learner(member).ok_or(ChangeError::Unknown(member.id))?;
+            let mut parts = current.clone().into_parts();
+            parts.learners.retain(|learner| learner.member != member);
+            current.joint_with(parts)
+        };
+        self.begin_checked(joint).is_ok()
+    }
+
+    /// Begins a change that keeps all members, and only removes the recorded starts. Returns whether
+    /// it has begun.
+    pub fn remove_recorded_starts(&mut self) -> bool {
+        self.begin_checked(|current| current.joint_with(current.clone().into_parts())).is_ok()
+    }
+
+    /// On a leader, the number of ticks since the last message of a member, or else since the
+    /// leader began to replicate to it.
+    #[must_use]
+    pub fn silent_ticks_of(&self, member: Member) -> Option<u32> {
+        let Role::Leader(leader) = &self.role else { return None };
+        leader.progress.get(&member).map(Progress::silent_ticks)
+    }
+
+    /// Whether this server leads, and a member has responded within the minimum election timeout.
+    #[must_use]
+    pub fn hears(&self, member: Member) -> bool {
+        let Role::Leader(leader) = &self.role else { return false };
+        let is_heard = |progress: &Progress| {
+            progress.seq_acked() > 0 && progress.silent_ticks() < self.config.election_ticks_min
+        };
+        member == self.config.me || leader.progress.get(&member).is_some_and(is_heard)
+    }
+
     /// Begins a change whose end is to be reported.
     pub(super) fn begin_requested(
         &mut self,
@@ -222,8 +264,11 @@ impl Node {
     /// Makes a new leader also replicate to the members that its newest configuration has removed,
     /// unless it knows that configuration to be committed. Those members may not know of their
     /// removal.
+    ///
+    /// The voters that a relocation has replaced get no messages. If they still run, the new voters
+    /// are copies of them.
     pub(in crate::node) fn track_former_members(&mut self) {
-        if self.membership.index() <= self.commit {
+        if self.membership.index() <= self.commit || self.has_replaced_all_voters() {
             return;
         }
         let (me, last) = (self.config.me, self.log.last().index);
@@ -359,7 +404,6 @@ impl Node {
         if in_time
             && may_change
             && !self.is_quarantined
-            && self.counts(from)
             && let Ok(joint) = self.membership.current().joint_promoting(from)
         {
             // If the disk has no space for the entry, a later acknowledgement retries the

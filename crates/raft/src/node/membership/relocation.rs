@@ -25,26 +25,10 @@
 //! voter for its next election, and the loss of one server would make it unavailable.
 
 use crate::node::Node;
-use crate::node::membership::{Change, Configuration, Voter};
+use crate::node::membership::{Configuration, Voter};
 use crate::node::replication::Progress;
 use crate::node::role::Role;
-use crate::node::types::{EntryKind, Incarnation, Index, Member, NodeId, Payload, Term};
-
-impl Incarnation {
-    /// The successor of this incarnation in a directory that was rolled back. It keeps the upper 32
-    /// bits, by which every peer recognizes the rollback, even after restarts.
-    #[must_use]
-    pub fn after_rollback(self, random: u64) -> Incarnation {
-        Incarnation(self.0 ^ (random & u64::from(u32::MAX)).max(1))
-    }
-
-    /// Whether one of two incarnations has succeeded the other [after a
-    /// rollback](Self::after_rollback).
-    #[must_use]
-    pub fn follows_rollback_of(self, other: Incarnation) -> bool {
-        self != other && (self.0 ^ other.0) <= u64::from(u32::MAX)
-    }
-}
+use crate::node::types::{EntryKind, Incarnation, Index, NodeId, Payload, Term};
 
 impl Node {
     /// Continues as a new incarnation of this server, in the role of a follower without a leader.
@@ -54,6 +38,7 @@ impl Node {
         let timer = self.new_timer();
         self.abandon_leader(timer);
         self.config.me.incarnation = incarnation;
+        self.replacements = None;
         self.outbox.clear();
         self.durability.drop_messages();
         self.assert_invariants();
@@ -90,16 +75,6 @@ impl Node {
         (self.replacements, self.first_commands) = (Some(replacements), commands);
     }
 
-    /// On a leader, begins to replace the listed incarnation of a server with `member`, at the same
-    /// address. Returns whether the change has begun. Its end is not reported.
-    pub fn replace_incarnation(&mut self, member: Member) -> bool {
-        let joint = |current: &Configuration| {
-            let address = current.address_of(member.id).unwrap_or_default().to_owned();
-            current.joint_by(&Change::Replace { old: member.id, member, address })
-        };
-        self.begin_checked(joint).is_ok()
-    }
-
     /// Appends the list of new incarnations, if they have elected this leader. Replication to them
     /// starts at the first entry of this term.
     pub(in crate::node) fn append_replacements(&mut self) {
@@ -109,10 +84,8 @@ impl Node {
             for member in replacements.members().filter(|member| *member != me) {
                 leader.progress.entry(member).or_insert_with(|| Progress::new(last));
             }
-            // After a rollback, a learner may have applied entries that this leader lacks.
-            if !self.first_commands.is_empty() {
-                leader.progress.retain(|member, _| replacements.contains(*member));
-            }
+            // The former incarnations get no messages. If they still run, the new ones are copies.
+            leader.progress.retain(|member, _| replacements.contains(*member));
         }
         for command in std::mem::take(&mut self.first_commands) {
             self.append_own(EntryKind::Command, command);
@@ -125,7 +98,8 @@ impl Node {
 
     /// Whether the newest configuration replaced all voters, and this server has no proof that all
     /// of the new voters hold it.
-    pub(in crate::node) fn has_unconfirmed_replacements(&self) -> bool {
+    #[must_use]
+    pub fn has_unconfirmed_replacements(&self) -> bool {
         self.membership.index() > self.commit && self.has_replaced_all_voters()
     }
 
@@ -184,11 +158,11 @@ impl Node {
     /// but all voters are needed while a replacement of all voters is unconfirmed. If one of them
     /// is unreachable during that time, the cluster has no leader, and the voters can be replaced
     /// again.
-    pub fn can_decide(&self, is_there: impl Fn(&Voter) -> bool) -> bool {
+    pub(in crate::node) fn can_decide(&self, is_there: impl Fn(&Voter) -> bool) -> bool {
         let current = self.membership.current();
         match self.has_unconfirmed_replacements() {
             true => current.voters().iter().all(is_there),
-            false => self.is_quorum(is_there),
+            false => current.quorum().has(is_there),
         }
     }
 }

@@ -31,7 +31,7 @@ impl Node {
             None if voter.member == me => verified_index.0,
             None => 0,
         };
-        let reached = Index(self.reached_by_quorum(matched));
+        let reached = Index(self.membership.current().quorum().reached(matched).unwrap_or(0));
         if self.precedes_confirmation(reached) {
             return;
         }

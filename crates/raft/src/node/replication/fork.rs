@@ -19,7 +19,8 @@ use crate::node::types::{Entry, Member, Position};
 
 impl Node {
     /// The last entry of this log that is known to be committed.
-    pub(crate) fn last_committed(&self) -> Position {
+    #[must_use]
+    pub fn last_committed(&self) -> Position {
         // After a restart, the floor is the only record of a recent commit.
         let floor = self.log.floor;
         if floor.index > self.commit && self.log.holds(floor) {
@@ -30,7 +31,8 @@ impl Node {
     }
 
     /// The first entry of each term in the log.
-    pub(crate) fn term_starts(&self) -> &[Position] {
+    #[must_use]
+    pub fn term_starts(&self) -> &[Position] {
         self.log.runs()
     }
 
@@ -51,6 +53,13 @@ impl Node {
         }
     }
 
+    /// Whether this server has detected a fork.
+    #[must_use]
+    pub fn is_forked(&self) -> bool {
+        self.forked_leader.is_some()
+    }
+
+    /// Stops taking part, because `leader` has another history.
     pub(crate) fn refuse_fork(&mut self, leader: Member) {
         self.forked_leader = Some(leader.id);
         self.wait_for_leader(CampaignBlocker::Forked { leader: leader.id });

@@ -242,13 +242,14 @@ impl Node {
         }
     }
 
-    /// Reports that `member` has restarted. Call it once the new start has connected and no more
-    /// messages of the previous start can arrive.
+    /// Reports that another process speaks for `member`, usually because it has restarted. Call it
+    /// once the new process has connected and no more messages of the previous one can arrive.
     ///
-    /// The member's disk may have lost entries that the previous start acknowledged. The leader
-    /// therefore probes its log again, and counts only new acknowledgements. The commit index does
-    /// not decrease.
+    /// The new process may lack entries that the previous one acknowledged. The leader therefore
+    /// probes its log again, and counts only new acknowledgements. The commit index does not
+    /// decrease. A vote for the previous process is not granted to the new one.
     pub fn on_restarted(&mut self, member: Member) {
+        self.is_vote_repeatable &= self.hard_state.vote != Some(member);
         let last = self.log.last().index;
         if let Role::Leader(leader) = &mut self.role
             && let Some(progress) = leader.progress.get_mut(&member)

@@ -292,9 +292,7 @@ impl Progress {
         self.next = last.next();
         self.enter(ProgressState::Probe);
         self.commit_sent = Index(0);
-        // Earlier heartbeat acknowledgements remain valid, but the new start has not been sent a
-        // sequence number yet.
-        self.seq_sent = self.seq_acked;
+        (self.seq_sent, self.seq_acked) = (0, 0);
         self.set_offer(None);
     }
 

@@ -28,11 +28,21 @@ mod usage;
 
 use super::*;
 use crate::wire::frame::FRAME_BYTES_MAX;
+use data_encoding::HEXLOWER;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 /// The CRC-32 of `released.txt`. Only a release changes it.
 const RELEASED_CHECKSUM: u32 = 0x01a5_9efa;
+
+/// The messages that only release 0.2.0 sends, and what they are decoded as.
+const RECEIVED_ONLY: [(&str, &str); 5] = [
+    ("peer/raft/pre-vote-granted-if-unanimous", "PreVoteGranted"),
+    ("peer/raft/vote-granted-if-unanimous", "VoteGranted"),
+    ("peer/raft/start-request", "StaleTerm"),
+    ("peer/raft/dials-request", "StaleTerm"),
+    ("peer/raft/dialed", "StaleTerm"),
+];
 
 /// Examples of an enum with their names, one for each variant. A new variant, or a new field of
 /// one, does not compile before it stands here.
@@ -105,7 +115,16 @@ impl Golden {
                 None => new += &format!("{name} {said}\n"),
             }
         }
-        let gone = released.keys().filter(|name| !self.said.contains_key(**name));
+        for (name, meaning) in RECEIVED_ONLY {
+            let mut bytes = BytesMut::from(&*HEXLOWER.decode(released[name].as_bytes()).unwrap());
+            let frame = frame::decode(&mut bytes, FRAME_BYTES_MAX).unwrap().unwrap();
+            let decoded = peer::decode(&frame).unwrap();
+            assert!(
+                matches!(decoded, peer::PeerMessage::Raft { message, .. } if message.name() == meaning)
+            );
+        }
+        let is_sent = |name: &&&str| RECEIVED_ONLY.iter().all(|(only, _)| only != *name);
+        let gone = released.keys().filter(is_sent).filter(|name| !self.said.contains_key(**name));
         changed.extend(gone.map(|name| format!("{name}\n  is not said at all")));
         assert!(
             changed.is_empty(),

@@ -72,14 +72,6 @@ fn of_every_kind() -> Vec<(&'static str, Message)> {
         "read-index-answer" Message::ReadIndexResponse { .. } =>
             Message::ReadIndexResponse { boot, counter, index: Index(5) },
         "timeout-now" Message::TimeoutNow { .. } => Message::TimeoutNow { last },
-        "pre-vote-granted-if-unanimous" Message::PreVoteGrantedIfUnanimous { .. } =>
-            Message::PreVoteGrantedIfUnanimous { campaign },
-        "vote-granted-if-unanimous" Message::VoteGrantedIfUnanimous =>
-            Message::VoteGrantedIfUnanimous,
-        "start-request" Message::StartRequest { .. } =>
-            Message::StartRequest { member: member("s2", 7) },
-        "dials-request" Message::DialsRequest => Message::DialsRequest,
-        "dialed" Message::Dialed { .. } => Message::Dialed { member: member("s2", 7), nonce: 300 },
         "priority" Message::Priority { .. } => Message::Priority { priority: 200 },
     })
 }

@@ -1,0 +1,68 @@
+//! Both sides of a probe: a handshake, after which the dialed server sends its standing and closes
+//! the connection.
+
+use std::io;
+use std::time::Duration;
+
+use tokio::time::timeout;
+
+use crate::membership::Standing;
+use crate::server::peer::dial::{self, Handshaken, Purpose};
+use crate::server::state::SharedServer;
+use crate::transport::buffered_socket::{BufferedSocket, Reading};
+use crate::wire::frame::{self, FRAME_BYTES_MAX};
+use crate::wire::standing::{self, STANDING_VERSION_MIN};
+
+/// How long a standing may take to follow the welcome.
+const TRANSFER_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Probes an address, and reports the result.
+pub(super) async fn run(server: SharedServer, address: String) {
+    let standing = request(&server, &address).await;
+    let server = &mut *server.borrow_mut();
+    let now = server.local.started.elapsed();
+    server.local.membership.on_probed(&address, standing, now);
+    server.membership_task.wake.notify_one();
+}
+
+async fn request(server: &SharedServer, address: &str) -> Option<Standing> {
+    let mut connection = dial::connect(server, None, address, Purpose::Probe).await.ok()?;
+    let has_standing = connection.session.version >= STANDING_VERSION_MIN;
+    let read = async { if has_standing { read(&mut connection).await } else { None } };
+    let standing = timeout(TRANSFER_TIMEOUT, read).await;
+    let Handshaken { socket, session, certificate, .. } = connection;
+    socket.close();
+    let server = server.borrow();
+    // The certificate was checked against the ID in the welcome. A process that the probe finds at
+    // a listed or configured address may report about that ID only.
+    let is_trusted = server.authorizer.may_report(&server.local, certificate.as_ref(), &session);
+    standing.ok()?.filter(|it| it.member == session.member && is_trusted)
+}
+
+async fn read(Handshaken { socket, input, .. }: &mut Handshaken) -> Option<Standing> {
+    loop {
+        if let Some(frame) = frame::decode(input, FRAME_BYTES_MAX).ok()? {
+            return standing::decode(&frame).ok();
+        }
+        if socket.ready(Reading::Wanted).await.ok()? {
+            frame::make_room(input);
+            if socket.try_read(input).ok()? == Some(0) {
+                return None;
+            }
+        }
+    }
+}
+
+/// Sends the standing of this server, and waits until the other side has read it and hung up.
+pub(in crate::server) async fn respond(
+    server: &SharedServer,
+    socket: &BufferedSocket,
+) -> io::Result<()> {
+    let standing = {
+        let local = &server.borrow().local;
+        local.membership.standing(&local.own())
+    };
+    socket.append(|out| standing::encode(out, &standing)).map_err(io::Error::other)?;
+    socket.flush();
+    timeout(TRANSFER_TIMEOUT, socket.first_frame(&mut Default::default())).await?.map(drop)
+}
