@@ -240,10 +240,11 @@ fn a_server_returns_after_a_bit_flips_in_the_header_of_a_write() {
 }
 
 #[test]
-fn a_move_of_damaged_files_that_a_crash_has_interrupted_is_completed() {
+fn a_move_of_damaged_files_that_a_crash_has_interrupted_is_repeated() {
     let mut cluster = started("");
     expect_return(&mut cluster, "s3", |it| {
         let data = it.server("s3").data();
+        damage(data);
         fs::create_dir(data.join("set-aside.tmp")).unwrap();
         fs::rename(data.join("log"), data.join("set-aside.tmp/log")).unwrap();
     });

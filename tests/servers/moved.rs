@@ -244,4 +244,6 @@ fn a_copy_beside_its_original_takes_no_place() {
         event["event"] == "warning" && event["text"].to_string().contains(&text)
     });
     assert_eq!(listed(&cluster, "s3"), Some(before));
+    let origin = std::fs::read_to_string(copy.data().join("origin")).unwrap();
+    assert!(origin.contains("same time as its original"), "a restart must not forget that");
 }

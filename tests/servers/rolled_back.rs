@@ -192,6 +192,49 @@ fn revisions_also_jump_if_a_member_moves_after_the_rollback() {
 }
 
 #[test]
+fn servers_that_were_rolled_back_and_have_moved_wait_for_an_operator() {
+    let mut cluster = cluster(3);
+    ["s1", "s2"].iter().for_each(|id| copy_while_stopped(&mut cluster, id));
+    cluster.server_mut("s3").stop();
+    set(&cluster, "lost");
+    cluster.kill_all();
+    ["s1", "s2"].iter().for_each(|id| put_back(&cluster, id));
+    cluster.relocate(&ALL);
+    cluster.start_all();
+    cluster.server("s3").events().wait_for("the cause", LIMIT, |it| {
+        it["text"].to_string().contains("later data directories of s1, s2")
+    });
+    assert_ne!(cluster.kvctl(&["set", "key", "new", "--timeout", "2s"]).code, Some(0));
+}
+
+#[test]
+fn a_copy_from_when_a_server_was_the_only_voter_stops_leading() {
+    let mut cluster = cluster(3);
+    cluster.transfer_leadership("s1");
+    let change = |cluster: &Cluster, verb, id| {
+        cluster.kvctl(&["member", verb, id, "--yes", "--timeout", "60s"]).expect_code(0);
+    };
+    for id in ["s2", "s3"] {
+        change(&cluster, "remove", id);
+        cluster.server_mut(id).kill();
+        cluster.server(id).wipe();
+    }
+    cluster.server_mut("s1").stop();
+    copy(&cluster, "s1");
+    cluster.start_all();
+    cluster.kvctl(&["member", "sync", "--timeout", "60s"]).expect_code(0);
+    set(&cluster, "new");
+    cluster.wait_until_level(LIMIT);
+    cluster.transfer_leadership("s2");
+    cluster.server_mut("s1").kill();
+    put_back(&cluster, "s1");
+    cluster.start("s1");
+    wait_for_warning(&cluster, "s1", "was rolled back");
+    let address = cluster.server("s1").address();
+    assert_ne!(cluster.kvctl_at(address, &["get", "key", "--timeout", "2s"]).stdout, "old\n");
+}
+
+#[test]
 fn one_of_two_servers_is_rolled_back_and_no_write_is_lost() {
     let mut cluster = cluster(2);
     copy_while_stopped(&mut cluster, "s2");

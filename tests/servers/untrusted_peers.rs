@@ -210,10 +210,15 @@ fn a_false_report_of_a_rollback_costs_no_data() {
     cluster.wait_until_level(LIMIT);
     cluster.server_mut("s2").stop();
     let lying = start_liar(cluster.server("s2").address());
+    // Servers that have a leader ignore the report, because the liar responds to no probe.
+    cluster.kvctl(&["set", "b", "1", "--timeout", "60s"]).expect_code(0);
     for id in ["s1", "s3"] {
+        cluster.kill_all();
+        cluster.start(id);
         let is_report = |event: &serde_json::Value| event["kind"] == "rolled-back";
         cluster.server(id).events().wait_for("the report", LIMIT, is_report);
     }
+    cluster.start("s1");
     drop(lying);
     cluster.start("s2");
     assert_eq!(cluster.kvctl(&["get", "a", "--timeout", "60s"]).expect_code(0).stdout, "1\n");

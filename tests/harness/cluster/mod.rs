@@ -167,7 +167,11 @@ impl Cluster {
             text = text.replace(&server.address().to_string(), &address.to_string());
             server.relocate(address);
         }
-        // A process that is just starting must not read a truncated file.
+        self.replace_config(&text);
+    }
+
+    /// A process that is just starting must not read a truncated file.
+    fn replace_config(&self, text: &str) {
         let next = self.config.with_extension("next");
         std::fs::write(&next, text).expect("a configuration can be written");
         std::fs::rename(&next, &self.config).expect("a configuration can be replaced");
@@ -177,7 +181,7 @@ impl Cluster {
     pub fn turn_off_auto_replace(&self) {
         let text = std::fs::read_to_string(&self.config).expect("a configuration");
         let text = text.replace("[node]\n", "[node]\nauto_replace = false\n");
-        std::fs::write(&self.config, text).expect("a configuration can be written");
+        self.replace_config(&text);
     }
 
     /// From now on servers are started, and commands run, with another program.
@@ -202,8 +206,7 @@ impl Cluster {
         // Behind a proxy, the server's own address is that of `listen`.
         let line = format!(" = \"{}\"\n", server.address());
         let with_http = format!("{line}http = \"{}\"\n", Gateway::of(server).address);
-        let written = std::fs::write(&self.config, text.replace(&line, &with_http));
-        written.expect("a configuration can be written");
+        self.replace_config(&text.replace(&line, &with_http));
     }
 
     /// Cuts these servers off from each other and from all others, both ways, while clients reach

@@ -1,6 +1,7 @@
 //! How a run ends. First, faults stop for a quorum, chosen at random, while all others are dead or
 //! cut off, and closed dials stay closed: it must come to rest alone, and serve. Then all servers
-//! are healed, and must replace the lost members, reach the same state and serve. A cold start of all must lead to that state again.
+//! are healed, and must replace the lost members, reach the same state and serve. A cold start of
+//! all must lead to that state again.
 
 use kvstore::store::Store;
 use model::InlineStore;
@@ -396,7 +397,10 @@ impl World {
 
     pub(super) fn describe(&self) -> String {
         let states = self.servers.iter().map(|server| match (&server.process, &server.entrance) {
-            (Some(process), _) => format!("\n  {:?}", process.driver.replica().status()),
+            (Some(process), _) => {
+                let state = server.own().map(|own| server.membership.state(&own));
+                format!("\n  {state:?} {:?}", process.driver.replica().status())
+            }
             (_, Some(entrance)) => format!("\n  {} {:?}", server.member(), entrance.step()),
             _ => format!("\n  {} is down", server.member()),
         });

@@ -307,7 +307,6 @@ impl World {
     pub(super) fn may_harm(&self, server: usize) -> bool {
         let member = self.servers[server].member();
         self.is_founded
-            && self.plan.closed_dials == 0
             && self.budget.contains(member)
             && !self.budget.is_lost(member)
             && self.budget.allows(member)

@@ -40,7 +40,8 @@ const NOTHING_REUSED: &str = "no revision or term is used again";
 /// One in so many seeds has this rollback after its cluster has run.
 const EVERY_SEEDS: u64 = 8;
 
-/// How long the voters wait before they give up their incarnations, and how often each takes a step.
+/// How long the voters wait before they give up their incarnations, and how often each takes a
+/// step.
 const WAIT_TICKS: u64 = 700;
 const STEP_TICKS: u64 = 30;
 

@@ -31,6 +31,11 @@ impl Server {
         self.own().is_some_and(|own| self.membership.requests_to_join(&own))
     }
 
+    /// Whether it has lost its place only because its address has changed.
+    pub(super) fn has_moved(&self) -> bool {
+        self.moved == Some(self.incarnation)
+    }
+
     fn uptime(&self, now: Moment) -> Duration {
         self.clock.read(now).saturating_sub(self.started)
     }
@@ -115,6 +120,10 @@ impl World {
             (Action::Elect(successors, SuccessionCause::Move), Some(process)) => {
                 process.driver.replica_mut().set_replacements(successors);
                 self.checks.unanimous_elections += 1;
+                self.wake(server);
+            }
+            (Action::CancelReplacement(learner), Some(process)) => {
+                process.driver.replica_mut().remove_learner(learner);
                 self.wake(server);
             }
             // The operator gives a removed server an empty disk.

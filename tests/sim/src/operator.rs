@@ -72,6 +72,7 @@ impl World {
             return Ok(());
         }
         self.roll_back();
+        self.move_sometimes()?;
         for server in 0..self.servers.len() {
             let it = &self.servers[server];
             let member = it.member();
@@ -80,7 +81,7 @@ impl World {
             });
             let whole_to = whole.map(|process| process.node().durable());
             self.budget.look_at(member, &it.disk, whole_to);
-            let is_refused = self.budget.is_lost(member) && !it.is_up();
+            let is_refused = self.budget.is_lost(member) && !it.is_up() && !it.has_moved();
             let has_left = it.process.is_some()
                 && !self.budget.contains(member)
                 && !it.requests_to_join()
@@ -218,6 +219,18 @@ impl World {
         Ok(())
     }
 
+    /// Few of the planned faults find a cluster that can bear a move, so this adds more of them.
+    fn move_sometimes(&mut self) -> Result<(), Broken> {
+        let mut rng = self.rng.single(Single::Move, [0, self.now().0, 1]);
+        if self.is_founded
+            && self.plan.faults.every(FaultKind::Membership).is_some()
+            && rng.permille(100)
+        {
+            self.wipe_or_move(rng.place(self.servers.len()))?;
+        }
+        Ok(())
+    }
+
     /// A machine's disk is gone, if the cluster can bear that. Or a server has moved, or all have.
     fn wipe_or_move(&mut self, server: usize) -> Result<bool, Broken> {
         if !self.may_harm(server) {
@@ -283,6 +296,7 @@ impl World {
         self.trace.tell(now, || format!("s{} has moved", server + 1));
         self.budget.lose(member);
         self.servers[server].address = format!("127.1.0.1:{}", self.now().0 * 16 + server as u64);
+        self.servers[server].moved = Some(member.incarnation);
         self.kill(server)
     }
 

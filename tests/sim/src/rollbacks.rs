@@ -1,7 +1,7 @@
 //! Runs in which a server's disk is replaced with an older copy, while most voters are unharmed.
 //!
-//! It starts with the incarnation that it takes when a peer reports the rollback, and must rejoin by
-//! itself.
+//! It starts with the incarnation that it takes when a peer reports the rollback, and must rejoin
+//! by itself.
 
 use raft::node::Incarnation;
 use raft::storage::{DataDir, SuccessionCause};

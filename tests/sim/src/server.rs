@@ -92,6 +92,8 @@ pub(super) struct Server {
     /// The others that this process has met.
     pub(super) known_peers: KnownPeers,
     pub(super) membership: Membership,
+    /// The incarnation that it had when it last moved.
+    pub(super) moved: Option<Incarnation>,
     /// When this process started, by its clock.
     pub(super) started: Duration,
     /// Counts its processes: what was planned for an earlier one does not concern a later one.
@@ -272,6 +274,7 @@ impl Server {
             entrance: None,
             known_peers: KnownPeers::default(),
             membership: Membership::default(),
+            moved: None,
             started: Duration::ZERO,
             life: 0,
             busy_until: Moment(0),

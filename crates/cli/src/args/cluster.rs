@@ -66,7 +66,8 @@ Examples:
   kvctl member remove s4
 
 Start a new server first, with `kvctl serve --id s5 --join HOST:PORT --addr HOST:PORT`. It waits
-until you add it with `member add` or `member replace`. See `kvctl help membership`."
+until you add it with `member add`, `member replace` or `member sync`. A member that has only lost
+its data returns by itself. See `kvctl help membership`."
 )]
 pub(crate) struct MemberArgs {
     #[command(subcommand)]
@@ -96,8 +97,9 @@ pub(crate) enum MemberCommand {
 #[command(
     long_about = "Make the members equal to the servers of the configuration file.\n\nIt shows its \
                   plan, adds the servers that the cluster lacks, and then removes the members that \
-                  the file lacks. New servers must be running with empty data directories. It keeps \
-                  a quorum, promotes no learner that was added with --learner, and can be repeated.",
+                  the file lacks. New servers must be running with empty data directories. It \
+                  keeps a quorum, promotes no learner that was added with --learner, and can be \
+                  repeated.",
     after_help = "Examples:\n  kvctl member sync --dry-run\n  kvctl member sync --yes"
 )]
 pub(crate) struct SyncArgs {

@@ -338,7 +338,10 @@ async fn ask_if_it_is_needed(context: &CommandContext, id: &str) -> Result<(), F
 async fn change(context: &CommandContext, change: MemberChange) -> Result<(), Failure> {
     match context.client().cluster().change_members(change.clone()).await {
         Ok(_) => Ok(()),
-        Err(_) if already::holds(context, &change).await => Ok(()),
+        Err(_) if already::holds(context, &change).await => {
+            context.note("this change was already made");
+            Ok(())
+        }
         Err(error) if error.kind() == ErrorKind::Unknown => {
             Err(Failure::from(error)
                 .hint("check whether the change was applied: kvctl member list"))

@@ -16,8 +16,8 @@ pub struct NodeOptions {
     /// `node.bootstrap_majority_after`: A majority of the servers bootstraps the cluster after
     /// waiting this long for the others. Set it on all servers. Without it, all must start once.
     pub bootstrap_majority_after: Option<Duration>,
-    /// `node.auto_replace`: If `false`, a server with an empty data directory waits for `kvctl member
-    /// replace`, and one with a damaged directory exits with code 10. Set it on all servers.
+    /// `node.auto_replace`: If `false`, a server with an empty data directory waits for `kvctl
+    /// member replace`, and one with a damaged directory exits with code 10. Set it on all servers.
     pub auto_replace: bool,
     /// `node.exit_when_removed`: If `true`, a removed server exits with code 0. Otherwise it only
     /// closes its HTTP address.

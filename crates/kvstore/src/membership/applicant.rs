@@ -6,24 +6,35 @@ use std::time::Duration;
 use raft::node::{Configuration, Member};
 use raft::storage::SuccessionCause;
 
-use super::{Action, Cause, Membership, Obstacle, Own, Standing, State};
+use super::{
+    Accusation, Action, Cause, Exclusion, Membership, Obstacle, Origin, Own, Standing, State,
+};
 use crate::wire::standing::LogSummary;
 
 impl Membership {
-    /// Acts on a report of a rollback, once a probe of the reporting peer has ended.
+    /// Acts on a report of a rollback, once a probe of the reporting peer has ended. Returns
+    /// whether this incarnation ends.
     ///
-    /// A fork is checked first. If this server and the peer have committed different entries, this
-    /// server belongs to a cluster that has continued without the peer, and must keep its place.
+    /// A fork is checked first. If this server and a leaderless peer have committed different
+    /// entries, the cluster has continued without that peer, and this server must keep its place.
+    /// For the same reason, a server that has a leader waits until the peer responds to a probe.
     ///
-    /// Otherwise nothing can refute the report, so the server gives up its incarnation at once. That
-    /// does not affect the latest directory, which an operator can still put back.
-    pub(super) fn judge_accusation(&mut self, own: &Own<'_>, actions: &mut Vec<Action>) {
-        let has_ended = |it: &mut super::Accusation| self.probes.result(&it.by.address).is_some();
-        let Some(accusation) = self.accusation.take_if(has_ended) else { return };
-        let accuser = self.probes.result(&accusation.by.address).flatten();
-        if accuser.is_some_and(|it| it.state == State::Forked || self.is_forked_from(own, it)) {
-            self.forked_peers.insert(accusation.by.id);
-            return;
+    /// Otherwise nothing can refute the report, so the server gives up its incarnation at once.
+    /// That does not affect the latest directory, which an operator can still put back.
+    pub(super) fn judge_accusation(&mut self, own: &Own<'_>, actions: &mut Vec<Action>) -> bool {
+        let has_ended = |it: &mut Accusation| self.probes.result(&it.by.address).is_some();
+        let Some(accusation) = self.accusation.take_if(has_ended) else { return false };
+        let is_left_behind = |peer: &Standing| {
+            let has_leader = peer.log.as_ref().is_some_and(|log| log.has_leader);
+            peer.state == State::Forked || !has_leader && self.is_forked_from(own, peer)
+        };
+        match self.probes.result(&accusation.by.address).flatten() {
+            Some(peer) if is_left_behind(peer) => {
+                self.forked_peers.insert(accusation.by.id);
+                return false;
+            }
+            None if own.server.node.is_some_and(|node| node.leader().is_some()) => return false,
+            _ => {}
         }
         let report = format!("{} reports: {}", accusation.by.id, accusation.text);
         // An old directory at another address is most likely a copy whose original still runs.
@@ -33,6 +44,7 @@ impl Membership {
         } else {
             actions.push(Action::Retire(report));
         }
+        true
     }
 
     pub(super) fn is_forked_from(&self, own: &Own<'_>, other: &Standing) -> bool {
@@ -61,9 +73,6 @@ impl Membership {
         };
         if listed_at != own.address {
             self.step_moved(own, log, now, actions);
-        } else if own.damaged.is_some() && log.members_committed_at.is_some() {
-            // The cluster no longer depends on the damaged directory.
-            actions.push(Action::SetAside);
         }
     }
 
@@ -76,33 +85,41 @@ impl Membership {
         actions: &mut Vec<Action>,
     ) {
         let me = own.server.me;
-        // If the log agrees with this server's address, an operator has just updated it.
-        if !matches!(self.state(own), State::Applicant(Cause::Moved) | State::Copy) {
+        // If only the leader has another address, an operator has just updated it. The log of a new
+        // learner may not list this server at all.
+        if own.listed_address() == Some(own.address) {
             return;
         }
         // A single report could describe the process that ran on this directory before.
         let is_heard = log.leadership.as_ref().is_some_and(|it| it.heard.contains(&me));
         self.original_heard_since = is_heard.then(|| self.original_heard_since.unwrap_or(now));
         let is_long = |since: Duration| now - since > 2 * own.election_timeout();
-        self.is_copy |= self.original_heard_since.is_some_and(is_long);
-        if self.notice_original(own) {
-            return;
+        let is_heard_for_long = self.original_heard_since.is_some_and(is_long);
+        if !self.notice_original(own, is_heard_for_long, actions) {
+            self.give_up_if_missed(log, (me, Cause::Moved), actions);
         }
-        self.give_up_if_missed(log, (me, Cause::Moved), actions);
     }
 
-    /// Whether this process has run next to its original. It then never takes the member's place,
-    /// not even while the original is down.
-    pub(super) fn notice_original(&mut self, own: &Own<'_>) -> bool {
+    /// Whether this directory has been in use next to its original. It then never takes the
+    /// member's place, not even while the original is down.
+    pub(super) fn notice_original(
+        &mut self,
+        own: &Own<'_>,
+        is_heard_by_leader: bool,
+        actions: &mut Vec<Action>,
+    ) -> bool {
         let Some(listed) = own.listed_address().filter(|it| *it != own.address) else {
             return false;
         };
         let is_original = |it: &Standing| it.member == own.server.me && it.address == listed;
-        self.is_copy |= self.probes.found(own).any(is_original);
-        if self.is_copy {
-            self.obstacle = Some(Obstacle::Copy(listed.to_owned()));
+        let is_running = is_heard_by_leader || self.probes.found(own).any(is_original);
+        if is_running && self.origin != Origin::Duplicate {
+            self.origin = Origin::Duplicate;
+            actions.push(Action::MarkAsCopy);
         }
-        self.is_copy
+        self.obstacle =
+            (self.origin == Origin::Duplicate).then(|| Obstacle::Copy(listed.to_owned()));
+        self.obstacle.is_some()
     }
 
     /// The leader does not list this incarnation.
@@ -113,11 +130,18 @@ impl Membership {
         if lists_predecessor && !std::mem::replace(&mut self.is_unlisted, true) {
             actions.push(Action::Announce);
         }
+        let is_at_listed_address = log.members.address_of(id) == Some(own.address);
+        // A learner can be replaced before its log has the entry that added it.
+        if is_at_listed_address
+            && self.state(own) == State::Member
+            && !own.server.contains(own.server.me)
+        {
+            self.exclusion.get_or_insert(Exclusion::Replaced);
+        }
         let State::Applicant(cause) = self.state(own) else { return };
         if own.server.node.is_some() {
             add_peers(own, &log.members, actions);
         }
-        let is_at_listed_address = log.members.address_of(id) == Some(own.address);
         match cause {
             Cause::Replaced => self.give_up_if_missed(log, (listed, cause), actions),
             Cause::Moved if lists_predecessor => {

@@ -30,7 +30,7 @@ impl Membership {
             if !is_missed(own, node, learner.member) {
                 return None;
             }
-            if node.hears(voter) && members.address_of_member(voter) == Some(&learner.address) {
+            if node.hears(voter) {
                 return Some(Action::CancelReplacement(learner.member));
             }
         }

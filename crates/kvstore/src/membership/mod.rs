@@ -1,8 +1,8 @@
 //! Whether this server is a member, and how a server that is none becomes one again.
 //!
 //! [`Membership`] is a state machine without sockets or clocks. It takes reports and the time, and
-//! returns [`Action`]s. The server executes them in `server/membership/`, and the simulator executes
-//! them on its own disks and network.
+//! returns [`Action`]s. The server executes them in `server/membership/`, and the simulator
+//! executes them on its own disks and network.
 //!
 //! # When a process counts
 //!
@@ -20,17 +20,17 @@
 //! An applicant never continues the listed incarnation. It takes a new one, which has made no
 //! promises, and so cannot break any. There are two ways to get that one listed.
 //!
-//! **A leader replaces the listed incarnation** (`leader.rs`, `applicant.rs`). The applicant becomes
-//! a learner, and then a voter by joint consensus. Each step needs a quorum of the old
+//! **A leader replaces the listed incarnation** (`leader.rs`, `applicant.rs`). The applicant
+//! becomes a learner, and then a voter by joint consensus. Each step needs a quorum of the old
 //! configuration, in which the applicant does not count. Every committed entry is on a quorum, so
 //! the leader has it, and the applicant has it before it is promoted. No write is lost, even if the
 //! leader was wrong about the listed incarnation, because replacing a healthy voter is safe too.
 //!
-//! **If no quorum is left, all voters elect a leader unanimously** (`unanimity.rs`). This is the only
-//! exception to the quorum rule. Each voter takes a new incarnation and keeps its log. Every voter
-//! takes part, so the old configuration can commit nothing more, and the winner has the newest log.
-//! That log has every committed entry, unless directories were rolled back. In that case, the term
-//! and the revision jump, so that those of the lost writes are not used again.
+//! **If no quorum is left, all voters elect a leader unanimously** (`unanimity.rs`). This is the
+//! only exception to the quorum rule. Each voter takes a new incarnation and keeps its log. Every
+//! voter takes part, so the old configuration can commit nothing more, and the winner has the
+//! newest log. That log has every committed entry, unless directories were rolled back. In that
+//! case, the term and the revision jump, so that those of the lost writes are not used again.
 //!
 //! # Evidence
 //!
@@ -94,10 +94,23 @@ pub struct DamagedDirectory {
     pub may_set_aside: bool,
 }
 
+/// Where the files of the data directory come from.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Origin {
+    /// The member has run on these files before, or a dial has found it on them.
+    #[default]
+    Original,
+    /// They were copied, for example to a new disk.
+    Copied,
+    /// They have been in use at the same time as their original.
+    Duplicate,
+}
+
 /// The other servers that this one knows of.
 #[derive(Clone, Copy, Debug)]
 pub struct Others<'a> {
-    /// The servers that it dials; see [`KnownPeers::peers`](crate::peer_identity::KnownPeers::peers).
+    /// The servers that it dials; see
+    /// [`KnownPeers::peers`](crate::peer_identity::KnownPeers::peers).
     pub peers: &'a BTreeSet<ServerAddr>,
     /// The servers of its configuration file, as that was read last.
     pub configured: &'a [ServerAddr],
@@ -120,6 +133,8 @@ pub enum Action {
     ReportRollback(String),
     /// Durably mark this directory as unusable because of that report, and stop.
     Retire(String),
+    /// Record that this directory is a copy whose original has run at the same time.
+    MarkAsCopy,
     /// Remove the predecessor from the identity.
     ForgetPredecessor,
     /// Set the damaged directory aside, and continue with an empty one in the same incarnation.
@@ -171,6 +186,8 @@ pub enum Blocker {
     Lost,
     /// They run on directories that were replaced, so a mount may hide the listed ones.
     Hidden,
+    /// This server has seen later epochs of their incarnations.
+    Outdated,
     /// More than one process claims each of these voters.
     Duplicate,
     /// They do not respond at any known address.
@@ -215,11 +232,9 @@ pub struct Membership {
     accusation: Option<Accusation>,
     /// The peers that have another history. The epochs that they know are no evidence.
     forked_peers: BTreeSet<NodeId>,
-    /// The files of the directory are a copy, and no dial has reached this process yet.
-    has_copied_files: bool,
+    origin: Origin,
     /// Since when a leader hears this incarnation from another process.
     original_heard_since: Option<Duration>,
-    is_copy: bool,
     /// The log lists the present incarnation, but the leader lists its predecessor.
     is_unlisted: bool,
     /// Since when all voters have been present for a unanimous election.
@@ -241,14 +256,16 @@ impl Membership {
         let has_leader = own.server.node.is_some_and(|node| node.leader().is_some());
         if has_leader {
             (self.led_at, self.is_unlisted, self.original_heard_since) = (now, false, None);
+            // A leader sends its log only to the incarnations that it lists.
+            self.exclusion.take_if(|it| matches!(it, Exclusion::Replaced));
         }
         self.is_searching = self.should_search(own, now);
         let targets = self.probe_targets(own, others);
         actions.extend(self.probes.start(targets, now).into_iter().map(Action::Probe));
         let all_present_since = self.all_present_since.take();
         (self.obstacle, self.is_ready) = (None, false);
-        if self.accusation.is_some() {
-            self.judge_accusation(own, &mut actions);
+        if self.judge_accusation(own, &mut actions) {
+            // This incarnation ends, so it decides nothing more.
         } else if let Some(successors) = self.move_sole_voter(own) {
             actions.push(successors);
         } else if has_leader {
@@ -270,7 +287,8 @@ impl Membership {
         actions
     }
 
-    /// Reports the result of an [`Action::Probe`]: `None` if no server has sent its standing.
+    /// Reports the result of an [`Action::Probe`]: `None` if no server has sent its standing. If
+    /// this server knows a later epoch of a moved process, its state must be [`Cause::RolledBack`].
     pub fn on_probed(&mut self, address: &str, standing: Option<Standing>, now: Duration) {
         self.probes.finish(address, standing, now);
     }
@@ -286,15 +304,15 @@ impl Membership {
         is_news
     }
 
-    /// Reports that the files of the data directory are not those on which it last ran.
-    pub fn on_copied_files(&mut self) {
-        self.has_copied_files = true;
+    /// Reports what is known about the files of the data directory.
+    pub fn set_origin(&mut self, origin: Origin) {
+        self.origin = origin;
     }
 
     /// Reports that a peer has reached this process at the listed address of its member. Returns
     /// true if the files were a copy, and must be recorded as the original now.
     pub fn on_dialed(&mut self) -> bool {
-        std::mem::take(&mut self.has_copied_files)
+        std::mem::take(&mut self.origin) != Origin::Original
     }
 
     /// Reports that the log was loaded, or that its newest configuration has changed.
@@ -321,6 +339,10 @@ impl Membership {
         members: &Configuration,
         index: Index,
     ) -> Option<Action> {
+        if own.damaged.is_some() {
+            // Once the successor is a learner, the cluster no longer depends on the damaged files.
+            return members.contains(own.server.me).then_some(Action::SetAside);
+        }
         // Until the log of a new server lists it, a later list may still precede its addition.
         let listed = own.server.node.filter(|node| !own.is_removed_from(node.configuration()));
         let earliest = listed.map(|node| node.configuration_index().next());
@@ -337,7 +359,7 @@ impl Membership {
         Some(Action::Leave)
     }
 
-    /// Whether this process can speak for its member.
+    /// Whether this process knows of a reason why it cannot speak for its member.
     #[must_use]
     pub fn state(&self, own: &Own<'_>) -> State {
         let Some(node) = own.server.node else {
@@ -347,7 +369,7 @@ impl Membership {
         match (self.exclusion, successor_of.map(|it| it.cause)) {
             _ if node.is_forked() => State::Forked,
             (Some(Exclusion::Removed(_)), _) => State::Removed,
-            _ if self.is_copy => State::Copy,
+            _ if self.origin == Origin::Duplicate && own.has_moved() => State::Copy,
             (_, Some(SuccessionCause::Rollback)) => State::Applicant(Cause::RolledBack),
             (_, Some(SuccessionCause::Move)) => State::Applicant(Cause::Moved),
             (Some(Exclusion::Replaced), None) => State::Applicant(Cause::Replaced),
@@ -364,11 +386,11 @@ impl Membership {
         own.predecessor.is_some() && (self.is_unlisted || !own.server.contains(own.server.me))
     }
 
-    /// Whether peers may hear this process even if they cannot dial it. A process on copied files or
-    /// at another address must be found by a dial, because the original may still run.
+    /// Whether peers may hear this process even if they cannot dial it. A process on copied files
+    /// or at another address must be found by a dial, because the original may still run.
     #[must_use]
     pub fn may_count_undialed(&self, own: &Own<'_>) -> bool {
-        !self.has_copied_files && !own.has_moved()
+        self.origin == Origin::Original && !own.has_moved()
     }
 
     /// Whether this server has been without a leader for long, and probes the other servers.
@@ -387,7 +409,7 @@ impl Membership {
     }
 
     fn should_search(&self, own: &Own<'_>, now: Duration) -> bool {
-        let knows_cluster = own.server.knows_members() || !own.server.join_targets.is_empty();
+        let knows_cluster = own.server.node.is_some() || !own.server.join_targets.is_empty();
         knows_cluster
             && !matches!(self.state(own), State::Removed | State::Forked)
             && now.saturating_sub(self.led_at) > own.election_timeout()

@@ -163,7 +163,7 @@ fn a_process_that_has_run_next_to_its_original_never_takes_its_place() {
     let me = member(1, 1);
     for evidence in [leader(&[me], &[]), at(1, 1)] {
         let mut copy = Process::new(1, 2);
-        assert_eq!(copy.decide(&[evidence]), None);
+        assert_eq!(copy.decide(&[evidence]), Some(Action::MarkAsCopy));
         assert_eq!(copy.decide(&[leader(&[], &[me])]), None);
         assert_eq!(copy.membership.obstacle(), Some(Obstacle::Copy("s1:1".to_owned())));
     }
@@ -192,6 +192,8 @@ fn a_unanimous_election_needs_exactly_one_listed_log_of_each_voter() {
     assert_eq!(blocker(&[at(2, 2), empty]), (Blocker::Lost, s3.clone()));
     assert_eq!(blocker(&[at(2, 2), stranger]), (Blocker::Hidden, s3.clone()));
     assert_eq!(blocker(&[at(2, 2), at(3, 1), at(3, 2)]), (Blocker::Duplicate, s3.clone()));
+    let outdated = Standing { state: State::Applicant(Cause::RolledBack), ..at(3, 2) };
+    assert_eq!(blocker(&[at(2, 2), outdated]), (Blocker::Outdated, s3.clone()));
     assert_eq!(blocker(&[at(2, 2), forked]), (Blocker::Forked, s3));
 }
 

@@ -2,8 +2,8 @@
 //! were rolled back. `raft/src/node/membership/relocation.rs` has the election itself.
 //!
 //! 1. Each voter finds a process for every other voter, and reports that it is ready.
-//! 2. When all are ready, each takes a new incarnation. Until then, an operator can still return the
-//!    servers to their addresses, or put back their latest directories.
+//! 2. When all are ready, each takes a new incarnation. Until then, an operator can still return
+//!    the servers to their addresses, or put back their latest directories.
 //! 3. When all have new incarnations, they elect a leader.
 //!
 //! If the servers move again before that election is confirmed, some log lists the new incarnations
@@ -51,7 +51,7 @@ impl Membership {
         (all_present_since, now): (Option<Duration>, Duration),
         actions: &mut Vec<Action>,
     ) {
-        if self.notice_original(own) || !self.probes.is_complete() {
+        if self.notice_original(own, false, actions) || !self.probes.is_complete() {
             return;
         }
         let own_standing = self.standing(own);
@@ -124,7 +124,7 @@ impl<'a> Survey<'a> {
             processes.peek().is_none()
                 || processes.any(|it| {
                     (it.member, &it.address) == (voter.member, &voter.address)
-                        && it.state != State::Forked
+                        && !matches!(it.state, State::Forked | State::Applicant(Cause::RolledBack))
                 })
         };
         let members = &self.newest.members;
@@ -146,8 +146,13 @@ impl<'a> Survey<'a> {
             refuse(blocker, ids.iter().copied().filter(|id| is_it(*id)).collect())
         };
         let is_missing = |id| heirs(id).next().is_none();
-        let forked = self.standings.iter().copied().filter(|it| it.state == State::Forked);
-        refuse(Blocker::Forked, ids_of(forked))?;
+        let contradicts = |one: &Standing, other: &Standing| {
+            one.log.as_ref().zip(other.log.as_ref()).is_some_and(|(a, b)| a.is_forked_from(b))
+        };
+        let is_forked = |it: &&Standing| {
+            it.state == State::Forked || self.standings.iter().any(|other| contradicts(it, other))
+        };
+        refuse(Blocker::Forked, ids_of(self.standings.iter().copied().filter(is_forked)))?;
         block(Blocker::Lost, &|id| {
             is_missing(id) && self.processes_of(id).any(|it| it.log.is_none())
         })?;
@@ -155,6 +160,11 @@ impl<'a> Survey<'a> {
         block(Blocker::Duplicate, &|id| {
             heirs(id).nth(1).is_some() || heirs(id).any(|it| it.state == State::Copy)
         })?;
+        // Such a server has not been told of its rollback, because it has also moved.
+        let is_outdated = |it: &Standing| {
+            it.state == State::Applicant(Cause::RolledBack) && it.predecessor.is_none()
+        };
+        block(Blocker::Outdated, &|id| heirs(id).any(is_outdated))?;
         block(Blocker::Absent, &is_missing)?;
         let voters = Vec::from_iter(ids.iter().copied().flat_map(heirs));
         let is_rolled_back =

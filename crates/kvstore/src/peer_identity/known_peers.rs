@@ -1,5 +1,5 @@
-//! Which process speaks for each member, and where peers listen. A peer's address comes from the log,
-//! or from the peer itself while the log does not list it yet.
+//! Which process speaks for each member, and where peers listen. A peer's address comes from the
+//! log, or from the peer itself while the log does not list it yet.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -169,9 +169,9 @@ impl KnownPeers {
         self.changed_processes.pop_first()
     }
 
-    /// Whether `peer` claims to succeed a listed incarnation that this server still `reaches`, and no
-    /// listed member confirms that. Copies of all voters can elect a leader among themselves, and the
-    /// original cluster must not follow it.
+    /// Whether `peer` claims to succeed a listed incarnation that this server still `reaches`, and
+    /// no listed member confirms that. Copies of all voters can elect a leader among themselves,
+    /// and the original cluster must not follow it.
     pub(super) fn is_false_successor(
         &self,
         local: &LocalServer<'_>,

@@ -14,20 +14,21 @@
 //!
 //! When a peer connects, this server first dials the member's listed address. If that dial reaches
 //! the same process, its epoch is recorded durably in the
-//! [`PeerEpochs`](raft::storage::PeerEpochs). If no process responds there, the peer is heard on its
-//! own connection. Its epoch is then not recorded, because a copy could otherwise make the original
-//! look rolled back.
+//! [`PeerEpochs`](raft::storage::PeerEpochs). If no process responds there, the peer is heard on
+//! its own connection. Its epoch is then not recorded, because a copy could otherwise make the
+//! original look rolled back.
 //!
 //! Only one process speaks for a member at a time. Whenever another one takes over, the Raft node
 //! is told before it gets a message of the new one, and forgets what the previous one acknowledged.
 //!
 //! - `local.rs`: what this server says about itself.
 //! - `handshake.rs`: whether a connection is accepted.
-//! - `decide.rs`: whether a message counts, given its sender and its recipient. The node then checks
-//!   the content of a Raft message (`raft/src/node/validate.rs`).
+//! - `decide.rs`: whether a message counts, given its sender and its recipient. The node then
+//!   checks the content of a Raft message (`raft/src/node/validate.rs`).
 //! - `known_peers.rs`: which process speaks for each member, and where peers listen.
 //!
-//! [`membership`](crate::membership) decides how a process that cannot speak for its member returns.
+//! [`membership`](crate::membership) decides how a process that cannot speak for its member
+//! returns.
 
 mod decide;
 mod handshake;

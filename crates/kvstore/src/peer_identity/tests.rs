@@ -94,7 +94,7 @@ impl S1 {
         message: &PeerMessage,
     ) -> Decision {
         let epochs = self.data_dir.peer_epochs_mut();
-        local.decide(&mut self.known_peers, epochs, peer, message, |_| true).unwrap()
+        local.decide(&mut self.known_peers, epochs, peer, message, |_| false).unwrap()
     }
 
     fn vote(&mut self, local: &LocalServer<'_>, peer: &PeerSession) -> Decision {

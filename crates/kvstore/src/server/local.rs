@@ -12,7 +12,7 @@ use raft::storage::{BootId, DataDir, DirEpoch, PeerEpochs};
 use tokio::time::Instant;
 
 use super::error::ServeError;
-use super::membership::damaged::Damaged;
+use super::membership::state::Damaged;
 use super::replica::RunningReplica;
 use super::settings::Settings;
 use super::unapplied_auth::not_caught_up;
@@ -105,7 +105,10 @@ impl LocalMember {
             address: &self.address,
             predecessor: self.data_dir().and_then(|it| it.identity().previous),
             damaged: self.damaged.as_ref().map(|it| it.directory),
-            sees_two_clusters: matches!(&self.phase, Phase::Bootstrapping(it) if it.sees_two_clusters()),
+            sees_two_clusters: match &self.phase {
+                Phase::Bootstrapping(runner) => runner.sees_two_clusters(),
+                _ => false,
+            },
         }
     }
 

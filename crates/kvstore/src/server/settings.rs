@@ -252,7 +252,7 @@ impl Settings {
         let failed = |source| ServeError::Data { path: self.data.clone(), source };
         let open = || wal::RealDisk::open(&self.state).map_err(failed);
         let disk = self.disk.clone().map_or_else(open, Ok)?;
-        super::membership::damaged::clean_up(&self.state, &lock_data_dir(&*disk)?)
+        super::membership::set_aside::clean_up(&self.state, &lock_data_dir(&*disk)?)
             .map_err(failed)?;
         let moved = match &self.wal_dir() {
             Some(directory) => log_directory::place(&*disk, &self.state, directory).map(|()| None),

@@ -22,7 +22,7 @@ use super::failover::Failover;
 use super::feed::Feed;
 use super::inbox::Inbox;
 use super::local::LocalMember;
-use super::membership::MembershipTask;
+use super::membership::state::MembershipTask;
 use super::meter::Meter;
 use super::peer::Peers;
 use super::peer::authorize::Authorizer;

@@ -80,10 +80,11 @@ impl Server {
     }
 }
 
-/// Whether this server was a member, and is none any more. A server that was just added, and has not
-/// reached that entry of its log, has a leader.
+/// Whether this server was a member, and is none any more. A server that was just added, and has
+/// not reached that entry of its log, has a leader.
 pub(super) fn was_removed(local: &LocalMember) -> bool {
-    let is_unlisted = local.knows_members() && !local.is_member(local.me);
+    let is_unlisted =
+        local.knows_members() && !local.is_member(local.me) && !local.awaits_replacement();
     !local.has_leader() && (is_unlisted || local.membership.state(&local.own()) == State::Removed)
 }
 

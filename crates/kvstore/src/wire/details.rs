@@ -65,7 +65,8 @@ pub struct DetailReport {
     /// own had the majority. A report may end before this field.
     #[serde(skip)]
     pub differs_from: Vec<String>,
-    /// The term of the last entry of its log, if it has a log. A report may end before this field.
+    /// The term of the last entry of its log, if it has a log. A moved server of release 0.2.0
+    /// reads it. A report may end before this field.
     #[serde(skip)]
     pub last_term: Option<u64>,
     /// The Git commit from which its program was built, if that is known. A report may end before

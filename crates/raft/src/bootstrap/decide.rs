@@ -273,8 +273,9 @@ impl Bootstrap {
     #[must_use]
     pub fn sees_two_clusters(&self) -> bool {
         let Some((_, one)) = self.existing_cluster() else { return false };
-        self.peer_statuses.values().any(|(_, status)| {
-            matches!(status, BootstrapStatus::Member(it) if it.initial_cluster != one.initial_cluster)
+        self.peer_statuses.values().any(|(_, status)| match status {
+            BootstrapStatus::Member(other) => other.initial_cluster != one.initial_cluster,
+            _ => false,
         })
     }
 

@@ -56,8 +56,8 @@ impl<M: StateMachine> Replica<M> {
         self.node.remove_recorded_starts()
     }
 
-    /// Makes this server ignore all messages until it restarts, because `leader` lacks an entry that
-    /// is committed here.
+    /// Makes this server ignore all messages until it restarts, because `leader` lacks an entry
+    /// that is committed here.
     pub fn refuse_fork(&mut self, leader: Member) {
         self.node.refuse_fork(leader);
     }

@@ -405,7 +405,11 @@ pub(super) fn read_initial_cluster(disk: &dyn Disk) -> Result<InitialCluster, Da
     let path = disk.path(INITIAL_CLUSTER);
     let damaged =
         |what: &str| DataDirError::LostHistory { path: path.clone(), what: what.to_string() };
-    let file = disk.open(INITIAL_CLUSTER).map_err(|error| damaged(&error.to_string()))?;
+    // A missing permission or a lack of descriptors is no damage.
+    let file = disk.open(INITIAL_CLUSTER).map_err(|source| match source.kind() {
+        io::ErrorKind::NotFound => damaged(&source.to_string()),
+        _ => DataDirError::Io { path: path.clone(), source },
+    })?;
     let read = |file: &dyn File| -> io::Result<Vec<u8>> {
         let length = file.len()?.min(INITIAL_CLUSTER_BYTES_MAX);
         let mut bytes = vec![0; usize::try_from(length).unwrap_or(0)];

@@ -7,7 +7,8 @@ use kvstore::wire::response::{Member, MemberKind};
 
 use crate::context::CommandContext;
 
-/// Whether the new server of `change` is a working member in the requested role, or is becoming one.
+/// Whether the new server of `change` is a working member in the requested role, or is becoming
+/// one.
 pub(super) async fn holds(context: &CommandContext, change: &MemberChange) -> bool {
     let (id, address, replaced) = match change {
         MemberChange::AddVoter { id, address } | MemberChange::AddLearner { id, address } => {
@@ -18,6 +19,9 @@ pub(super) async fn holds(context: &CommandContext, change: &MemberChange) -> bo
     };
     let status = context.client().cluster().status().await;
     let Some(leader) = status.leader() else { return false };
+    if leader.members.iter().any(|it| it.id == *id && it.kind == MemberKind::Joining) {
+        return false;
+    }
     let other = replaced.filter(|old| *old != id);
     let is_other_gone = other.is_none_or(|old| leader.members.iter().all(|it| it.id != *old));
     let has_role = |member: &Member| match (&member.kind, change) {

@@ -1,8 +1,8 @@
 //! `member sync`: makes the members equal to the servers of the configuration file.
 //!
 //! Servers are added before others are removed, so the cluster never has fewer working voters than
-//! at the start or at the end. Each step is an ordinary change, so the command can be repeated after
-//! an interruption.
+//! at the start or at the end. Each step is an ordinary change, so the command can be repeated
+//! after an interruption.
 
 use std::fmt;
 use std::io::{self, Write};
@@ -19,6 +19,9 @@ use crate::context::{self, CommandContext};
 use crate::exit::Exit;
 use crate::failure::Failure;
 use crate::output::Answer;
+
+/// A member that has been silent for longer does not count toward the remaining quorum.
+const SILENCE_MAX_MS: u64 = 2000;
 
 /// One change of the plan.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -83,11 +86,11 @@ pub(super) async fn run(context: &CommandContext, args: SyncArgs) -> Result<(), 
         )
         .hint("name it with --config FILE"));
     };
-    let servers = Config::load(file).map_err(ServeError::from)?.servers;
+    let config = Config::load(file).map_err(ServeError::from)?;
     // Servers that have just started need a moment to request to join.
-    let steps = match context.until(async || current_plan(context, &servers).await.ok()).await {
+    let steps = match context.until(async || current_plan(context, &config).await.ok()).await {
         Some(steps) => steps,
-        None => current_plan(context, &servers).await?,
+        None => current_plan(context, &config).await?,
     };
     if args.dry_run {
         return context.answer(&Outcome { steps, is_applied: false });
@@ -100,17 +103,25 @@ pub(super) async fn run(context: &CommandContext, args: SyncArgs) -> Result<(), 
     context.confirm(&Outcome { steps, is_applied: true })
 }
 
-async fn current_plan(
-    context: &CommandContext,
-    servers: &[ServerConfig],
-) -> Result<Vec<Step>, Failure> {
-    plan(&leader_report(context).await?, servers).map_err(|it| it.detail("nothing was changed"))
+async fn current_plan(context: &CommandContext, config: &Config) -> Result<Vec<Step>, Failure> {
+    let leader = leader_report(context).await?;
+    if leader.cluster != config.cluster {
+        let (wanted, found) = (&config.cluster, &leader.cluster);
+        let text =
+            format!("the file describes cluster {wanted:?}, but the servers belong to {found:?}");
+        return Err(Failure::usage(text).hint("name the file of that cluster with --config FILE"));
+    }
+    plan(&leader, &config.servers).map_err(|it| it.detail("nothing was changed"))
 }
 
 async fn leader_report(context: &CommandContext) -> Result<StatusReport, Failure> {
     let source = find(context).await?;
     match source.is_leader {
         true => Ok(*source.report),
+        false if source.report.members.is_empty() => {
+            Err(Failure::new(Exit::NoLeader, "none of these servers is a member yet")
+                .hint("name a current member with --endpoints"))
+        }
         false => Err(Failure::new(Exit::NoLeader, "the cluster has no leader")
             .hint("find out why: kvctl status")),
     }
@@ -131,7 +142,8 @@ fn plan(leader: &StatusReport, servers: &[ServerConfig]) -> Result<Vec<Step>, Fa
         } else if there(|kind| matches!(kind, MemberKind::Voter | MemberKind::Learner)) {
             continue;
         } else {
-            let text = format!("{id} is no member at {address}, and is not waiting there to join");
+            let text =
+                format!("{id} is not a member at {address}, and is not waiting there to join");
             return Err(Failure::new(Exit::Refused, text).hint(format!(
                 "start it with an empty data directory and this file: kvctl serve --id {id}"
             )));
@@ -156,7 +168,12 @@ fn plan(leader: &StatusReport, servers: &[ServerConfig]) -> Result<Vec<Step>, Fa
 }
 
 fn responds(member: &Member) -> bool {
-    member.feed != Some(Feed::Heartbeats)
+    match member.feed {
+        Some(Feed::Heartbeats) => false,
+        // The leader reports this state even for a member that is down.
+        Some(Feed::Snapshot) => member.heard_ms_ago.is_some_and(|ago| ago < SILENCE_MAX_MS),
+        _ => true,
+    }
 }
 
 async fn confirm_removals(context: &CommandContext, steps: &[Step]) -> Result<(), Failure> {
@@ -186,8 +203,11 @@ async fn take(context: &CommandContext, step: &Step) -> Result<(), Failure> {
                 Some(leader) => leader,
                 None => leader_report(context).await?,
             };
-            check_quorum_without(&leader, &id)?;
-            change(context, MemberChange::Remove { id }).await?;
+            // The promotion of an earlier step may have removed it.
+            if leader.members.iter().any(|it| it.id == id && it.kind != MemberKind::Joining) {
+                check_quorum_without(&leader, &id)?;
+                change(context, MemberChange::Remove { id }).await?;
+            }
             context.note(&format!("{} was removed; you can stop it now", step.id));
             return Ok(());
         }

@@ -97,7 +97,8 @@ impl Server {
     }
 
     /// Makes an empty server with etcd's flags wait to join a cluster that was taken over, if that
-    /// cluster dials it. The name of such a cluster contains etcd's cluster ID, which the flags lack.
+    /// cluster dials it. The name of such a cluster contains etcd's cluster ID, which the flags
+    /// lack.
     pub(crate) fn follow_taken_over_cluster(&mut self, hello: &PeerHello) {
         let local = &mut self.local;
         let is_meant = hello.to.is_empty() || hello.to == local.me.id.as_str();

@@ -16,7 +16,7 @@ pub(super) mod listing;
 pub(super) mod schedule;
 #[cfg(test)]
 mod tests;
-mod upgrade;
+pub(super) mod upgrade;
 
 use std::fs;
 use std::io;
@@ -28,7 +28,6 @@ use wal::{ReadOnlyDisk, RealDisk};
 pub use self::fence::{FENCE_TEXT, README as FENCE_README, is_fenced};
 pub use self::listing::FENCE_LOG;
 use self::listing::{has_extension, has_name};
-pub(super) use self::upgrade::is_state;
 use super::error::ServeError;
 use super::etcd_data;
 use crate::config::check_directory;

@@ -1,48 +1,22 @@
 //! Lets a server with a damaged data directory return as a new member.
 //!
 //! The damaged files may be the best copy that is left, so they stay untouched while the server
-//! waits. Its new identity is in the subdirectory `successor`, which every start discards. Only after
-//! a leader has committed that identity as a learner does the server take these steps:
-//!
-//! 1. It creates `set-aside.tmp`, and moves the old files into it. After a crash, the next start
-//!    completes this step.
-//! 2. It renames that directory to `set-aside-N`, which it never deletes.
-//! 3. It moves the new identity into place. After a crash before this step, the server starts with
-//!    an empty directory, and the leader replaces the learner in turn.
-
-use std::fs;
-use std::io::{self, ErrorKind};
-use std::path::{Path, PathBuf};
+//! waits. They are set aside only after a leader has committed its new identity as a learner.
 
 use raft::node::{Incarnation, RestoreError};
 use raft::storage::{DataDir, DataDirReport, Stage, lock_data_dir};
-use wal::{Lock, RealDisk};
+use wal::RealDisk;
 
+use super::set_aside::{self, SET_ASIDE, SUCCESSOR, count_set_aside, remove_successor};
+use super::state::Damaged;
 use crate::membership::DamagedDirectory;
 use crate::server::error::ServeError;
-use crate::server::layout::is_state;
 use crate::server::local::Phase;
-use crate::server::log_directory::sync;
 use crate::server::settings::Settings;
 use crate::server::state::Server;
 
-const SUCCESSOR: &str = "successor";
-const SET_ASIDE: &str = "set-aside";
-const UNFINISHED: &str = "set-aside.tmp";
-const IDENTITY: &str = "identity";
-
 /// With so many directories set aside, the disk is failing, and an operator must decide.
 const SET_ASIDE_MAX: usize = 3;
-
-/// A damaged data directory whose server waits to be replaced.
-#[derive(Debug)]
-pub(in crate::server) struct Damaged {
-    pub(in crate::server) directory: DamagedDirectory,
-    /// What is damaged, and what an operator can do.
-    pub(in crate::server) warning: String,
-    /// Keeps tools from changing the directory.
-    lock: Lock,
-}
 
 /// Opens the identity with which a server waits. Returns `error` unless it is damage that other
 /// members can make up for.
@@ -133,19 +107,15 @@ impl Server {
         let Some(Damaged { lock, .. }) = self.local.damaged.take() else { return Ok(()) };
         self.local.phase = Phase::Stopped;
         let state = &self.settings.state;
-        let set_aside = || {
-            fs::create_dir(state.join(UNFINISHED))?;
-            sync(state)?;
-            let kept = move_files(state)?;
-            fs::rename(state.join(SUCCESSOR).join(IDENTITY), state.join(IDENTITY))?;
-            sync(state).map(|()| kept)
-        };
-        let kept =
-            set_aside().map_err(|source| ServeError::Data { path: state.clone(), source })?;
+        let failed = |source| ServeError::Data { path: state.clone(), source };
+        let kept = set_aside::run(state, &lock).map_err(failed)?;
         drop(lock);
+        let log = kept.join("log").read_link().map(|it| format!(" and {}", it.display()));
         let text = format!(
-            "the damaged files were moved to {}; delete them once this server is a voter again",
-            kept.display()
+            "the damaged files are in {}{}; delete them when `kvctl health` reports a healthy \
+             cluster",
+            kept.display(),
+            log.unwrap_or_default()
         );
         // Warning `data-set-aside`: A damaged data directory was set aside, and takes disk space.
         self.warnings.warn_of_start("data-set-aside", text);
@@ -153,45 +123,5 @@ impl Server {
         self.local.apply_with(data_dir);
         self.peers.close_connections();
         self.advance_bootstrap()
-    }
-}
-
-/// Completes an interrupted move, and discards the identity of an earlier wait.
-pub(in crate::server) fn clean_up(state: &Path, _: &Lock) -> io::Result<()> {
-    if state.join(UNFINISHED).is_dir() {
-        move_files(state)?;
-    }
-    remove_successor(state)
-}
-
-/// Moves the state into `set-aside.tmp`, and returns the final name of that directory.
-fn move_files(state: &Path) -> io::Result<PathBuf> {
-    let unfinished = state.join(UNFINISHED);
-    for name in names_in(state)? {
-        if is_state(&name) && !name.starts_with(SET_ASIDE) {
-            fs::rename(state.join(&name), unfinished.join(&name))?;
-        }
-    }
-    sync(&unfinished)?;
-    let numbered = (1..u32::MAX).map(|number| state.join(format!("{SET_ASIDE}-{number}")));
-    let target = numbered.into_iter().find(|it| !it.exists()).ok_or(ErrorKind::AlreadyExists)?;
-    fs::rename(&unfinished, &target)?;
-    sync(state).map(|()| target)
-}
-
-fn count_set_aside(state: &Path) -> io::Result<usize> {
-    Ok(names_in(state)?.iter().filter(|name| name.starts_with(SET_ASIDE)).count())
-}
-
-/// The server writes only names in UTF-8.
-fn names_in(directory: &Path) -> io::Result<Vec<String>> {
-    let entries = fs::read_dir(directory)?.collect::<io::Result<Vec<_>>>()?;
-    Ok(entries.into_iter().filter_map(|it| it.file_name().into_string().ok()).collect())
-}
-
-fn remove_successor(state: &Path) -> io::Result<()> {
-    match fs::remove_dir_all(state.join(SUCCESSOR)) {
-        Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
-        result => result,
     }
 }

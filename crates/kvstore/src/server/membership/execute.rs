@@ -1,7 +1,7 @@
 //! Passes reports to the state machine, and executes its actions.
 
 use raft::bootstrap::{ClusterInfo, ServerAddr};
-use raft::node::{Change, Configuration, Incarnation, Index, Member};
+use raft::node::{Change, Configuration, Incarnation, Index, Member, NodeId};
 use raft::replica::Replica;
 use raft::storage::{DataDir, SuccessionCause};
 
@@ -23,8 +23,8 @@ impl Server {
     /// The replica has started.
     pub(in crate::server) fn on_log_loaded(&mut self) {
         own_address::choose(&mut self.local, &self.events, &self.failures);
-        if self.settings.uses_real_disk() && origin::is_copy(&self.settings.state) {
-            self.local.membership.on_copied_files();
+        if self.settings.uses_real_disk() {
+            self.local.membership.set_origin(origin::read(&self.settings.state));
         }
         self.on_members_changed();
     }
@@ -39,7 +39,7 @@ impl Server {
         action.into_iter().for_each(|action| self.execute(action));
     }
 
-    /// A verified peer has sent its member list.
+    /// A peer has sent its member list.
     pub(in crate::server) fn on_reported_members(&mut self, cluster: &ClusterInfo) {
         let Some(index) = cluster.config_index else { return };
         let action = self
@@ -49,9 +49,11 @@ impl Server {
         action.into_iter().for_each(|action| self.execute(action));
     }
 
-    /// A peer has seen a later epoch of this server.
-    pub(in crate::server) fn on_rollback_report(&mut self, by: &ServerAddr, text: &str) {
-        if is_listed_peer(&self.local, by) && self.local.membership.on_accused(by, text) {
+    /// A peer has seen a later epoch of this server. The report counts only if an administrator has
+    /// given that peer an address.
+    pub(in crate::server) fn on_rollback_report(&mut self, by: NodeId, text: &str) {
+        let Some(address) = address_of(&self.local, by) else { return };
+        if self.local.membership.on_accused(&ServerAddr { id: by, address }, text) {
             self.membership_task.wake.notify_one();
         }
     }
@@ -64,19 +66,15 @@ impl Server {
     }
 }
 
-/// Whether an administrator has given this server its address, so that its reports are credible.
-fn is_listed_peer(local: &LocalMember, server: &ServerAddr) -> bool {
+/// An old log may lack the servers that were added later, so the configuration file counts too.
+fn address_of(local: &LocalMember, id: NodeId) -> Option<String> {
     let members = match local.knows_members() {
         true => local.members(),
         false => local.data_dir().and_then(DataDir::initial_cluster).map(|it| &it.configuration),
     };
-    let is_it = |(member, address): (Member, &str)| {
-        member != local.me && member.id == server.id && address == server.address
-    };
-    match members {
-        Some(members) => members.addresses().any(is_it),
-        None => server.id != local.me.id && local.settings.initial_servers.contains(server),
-    }
+    let configured = || local.settings.initial_servers.iter().find(|server| server.id == id);
+    let address = members.and_then(|it| it.address_of(id)).or_else(|| Some(&configured()?.address));
+    address.filter(|_| id != local.me.id).map(str::to_owned)
 }
 
 /// Actions.
@@ -106,6 +104,7 @@ impl Server {
                     return Err(data_dir.mark_rolled_back(&report)?.into());
                 }
             }
+            Action::MarkAsCopy => origin::mark_as_duplicate(&self.settings.state),
             Action::ForgetPredecessor => {
                 self.local.data_dir_mut().map_or(Ok(()), DataDir::forget_previous_incarnation)?;
             }
@@ -127,6 +126,9 @@ impl Server {
     }
 
     fn reincarnate(&mut self, cause: SuccessionCause) -> Result<(), ServeError> {
+        // A rollback must still make the revision jump if the directory moves afterwards.
+        let earlier = self.local.own().predecessor.map(|it| it.cause);
+        let cause = earlier.filter(|it| *it == SuccessionCause::Rollback).unwrap_or(cause);
         let incarnation = Incarnation(getrandom::u64()?);
         let from = self.local.own().listed_address().unwrap_or_default().to_owned();
         let Some(running) = self.local.running_mut() else { return Ok(()) };

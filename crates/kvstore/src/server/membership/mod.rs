@@ -3,16 +3,18 @@
 //!
 //! - `execute.rs` executes the actions, and `probe.rs` has both sides of a probe.
 //! - `notices.rs` has the texts for operators.
-//! - `damaged.rs` sets a damaged data directory aside.
+//! - `damaged.rs` lets a server wait with a damaged data directory, and `set_aside.rs` moves it.
 //! - `origin.rs` detects that the files of the data directory are a copy.
 //! - `own_address.rs` chooses between the configured and the listed address at the start.
 
 pub(super) mod damaged;
 mod execute;
 mod notices;
-pub(super) mod origin;
+mod origin;
 mod own_address;
 pub(super) mod probe;
+pub(super) mod set_aside;
+pub(super) mod state;
 
 use std::future::pending;
 use std::path::Path;
@@ -20,10 +22,10 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use raft::bootstrap::ServerAddr;
-use tokio::sync::Notify;
 use tokio::task::{JoinSet, spawn_blocking, spawn_local};
 use tokio::time::{Instant, timeout};
 
+use self::state::MembershipTask;
 use super::local::LocalMember;
 use super::peer::server_addresses;
 use super::state::{Server, SharedServer};
@@ -34,21 +36,6 @@ use crate::membership::{Action, Others, STEP_INTERVAL};
 
 /// The pause between two readings of the configuration file.
 const READ_INTERVAL: Duration = Duration::from_secs(1);
-
-/// What the task keeps besides the state machine.
-#[derive(Debug, Default)]
-pub(super) struct MembershipTask {
-    /// Is notified when a report has arrived.
-    wake: Rc<Notify>,
-    /// Is notified when the cluster has removed this server.
-    removed: Rc<Notify>,
-    /// The servers of the configuration file, if it was read again since the start.
-    configured: Option<Vec<ServerAddr>>,
-    /// The last warning, so that its event is emitted once.
-    last_warning: Option<String>,
-    /// A warning has said that writes may be lost.
-    has_reported_loss: bool,
-}
 
 impl MembershipTask {
     /// Keeps the HTTP listeners until the server is removed. Completes if it must then exit.

@@ -30,8 +30,8 @@ impl Server {
                 self.events.warn("relocation", text);
             }
             Obstacle::AwaitsLeader(_) | Obstacle::AwaitsOperator => {
-                // Warning `awaits-replacement`: This server does not count until it has replaced the
-                // data directory that the cluster lists.
+                // Warning `awaits-replacement`: This server does not count until it has replaced
+                // the data directory that the cluster lists.
                 self.events.warn("awaits-replacement", text);
             }
             // Warning `no-quorum`: Too many voters have moved, or have lost data.
@@ -50,16 +50,24 @@ fn describe(local: &LocalMember, obstacle: &Obstacle) -> String {
         ),
         Obstacle::Copy(original) => format!(
             "{id} is also running at {original}; this data directory is a copy and does not count \
-             toward a quorum; stop one of the two servers"
+             toward a quorum; stop this server. To move {id} here instead, stop both, delete the \
+             file `origin` from this data directory, and start this server again"
         ),
         Obstacle::AwaitsLeader(Cause::Moved) => {
             format!("{id} has moved to {address}; the membership will be updated within seconds")
         }
-        Obstacle::AwaitsLeader(cause) => format!(
-            "{id} {}, and does not count until the leader has replaced the member. If its disk is \
-             not mounted, mount it and restart {id}",
-            predicate(*cause)
-        ),
+        Obstacle::AwaitsLeader(cause) => {
+            let text = format!(
+                "{id} {}, and does not count until the leader has replaced the member",
+                predicate(*cause)
+            );
+            match cause {
+                Cause::Empty => {
+                    format!("{text}. If its disk is not mounted, mount it and restart {id}")
+                }
+                _ => text,
+            }
+        }
         Obstacle::AwaitsOperator if local.node().is_some() || local.damaged.is_some() => format!(
             "{id} cannot rejoin with this data directory by itself; move the directory away, start \
              {id} again, and run `kvctl member replace {id}`"
@@ -78,13 +86,18 @@ fn describe(local: &LocalMember, obstacle: &Obstacle) -> String {
 
 fn explain(blocker: Blocker, ids: &str) -> String {
     match blocker {
-        Blocker::Forked => {
-            format!("{ids} committed writes that other voters lack; keep all data, and {RECOVERY}")
-        }
+        Blocker::Forked => format!(
+            "the history has forked, and {ids} committed writes that other voters lack; keep all \
+             data, and {RECOVERY}"
+        ),
         Blocker::Lost => format!(
             "the data directories of {ids} are empty or damaged. If disks are not mounted, mount \
-             them and restart those servers. Otherwise run `kvctl recover` on a server that has its \
-             data; {RECOVERY}"
+             them and restart those servers. Otherwise stop a server that has its data, and run \
+             `kvctl recover --data DIR` on its directory; {RECOVERY}"
+        ),
+        Blocker::Outdated => format!(
+            "a peer has seen later data directories of {ids}. Put back the latest directories, or \
+             start these servers at their listed addresses, so that they rejoin as rolled back"
         ),
         Blocker::Hidden => format!(
             "the cluster has replaced the data directories on which {ids} now run. If their disks \
@@ -143,9 +156,9 @@ pub(super) fn replacement(id: NodeId, address: &str, cause: Cause) -> String {
 pub(super) fn possible_loss(local: &LocalMember, successors: &Configuration) -> String {
     let learners = local.members().into_iter().flat_map(Configuration::learners);
     let dropped = learners.map(|it| it.member.id).filter(|id| successors.address_of(*id).is_none());
-    let text = "too many data directories were rolled back for a quorum. The cluster continues with \
-                the newest of them, at a much higher revision. Writes that were acknowledged after \
-                the copies were made may be lost";
+    let text = "too many data directories were rolled back for a quorum. The cluster continues \
+                with the newest of them, at a much higher revision. Writes that were acknowledged \
+                after the copies were made may be lost";
     match names(dropped) {
         ids if ids.is_empty() => text.to_owned(),
         ids => format!("{text}. Add these learners again with empty directories: {ids}"),

@@ -1,7 +1,7 @@
 //! Chooses the address of this server if its settings and the log disagree.
 //!
-//! After an operator has updated the address through etcd's API, the settings are outdated. The data
-//! directory records that, because the server would otherwise conclude that it has moved.
+//! After an operator has updated the address through etcd's API, the settings are outdated. The
+//! data directory records that, because the server would otherwise conclude that it has moved.
 //!
 //! etcd ignores its advertised URL after the first start, so its flags may also be outdated for
 //! other reasons. With `prefer_listed_addr`, a different address alone therefore moves no member.
@@ -28,8 +28,8 @@ pub(super) fn choose(local: &mut LocalMember, events: &EventLog, failures: &Fail
                 "ignoring the advertised peer address {ignored}, because the cluster lists this \
                  member at {listed}; to change that, run `etcdctl member update`"
             );
-            // Warning `address-ignored`: The advertised peer URL differs from the member list, which
-            // stays in use.
+            // Warning `address-ignored`: The advertised peer URL differs from the member list,
+            // which stays in use.
             events.warn("address-ignored", text);
             // No note is written, so that the next start decides again.
             return;
@@ -57,7 +57,7 @@ pub(super) fn adopt(local: &mut LocalMember, to: String, events: &EventLog, fail
 fn prefers_listed(local: &LocalMember, listed: &str) -> bool {
     let urls = local.members().and_then(|members| members.urls_of(listed)).unwrap_or_default();
     let (listen, tls) = (&local.settings.listen, local.settings.config.tls.as_ref());
-    // A moved member finds its cluster as a client, with TCP and one scheme.
+    // A member moves by itself only over TCP, and while all members use one scheme.
     let can_search = socket_path(listed).is_none()
         && tls.is_none_or(|tls| tls.peer_policy.plaintext_listen.is_empty());
     local.settings.config.node.prefer_listed_addr

@@ -4,9 +4,10 @@
 use std::io;
 use std::time::Duration;
 
+use raft::storage::EpochCheck;
 use tokio::time::timeout;
 
-use crate::membership::Standing;
+use crate::membership::{Cause, Standing, State};
 use crate::server::peer::dial::{self, Handshaken, Purpose};
 use crate::server::state::SharedServer;
 use crate::transport::buffered_socket::{BufferedSocket, Reading};
@@ -32,11 +33,18 @@ async fn request(server: &SharedServer, address: &str) -> Option<Standing> {
     let standing = timeout(TRANSFER_TIMEOUT, read).await;
     let Handshaken { socket, session, certificate, .. } = connection;
     socket.close();
-    let server = server.borrow();
-    // The certificate was checked against the ID in the welcome. A process that the probe finds at
-    // a listed or configured address may report about that ID only.
+    let server = &mut *server.borrow_mut();
     let is_trusted = server.authorizer.may_report(&server.local, certificate.as_ref(), &session);
-    standing.ok()?.filter(|it| it.member == session.member && is_trusted)
+    let mut standing = standing.ok()?.filter(|it| it.member == session.member && is_trusted)?;
+    // A server that has moved dials no peer that could tell it of its rollback.
+    let epochs = server.local.data_dir_mut()?.peer_epochs_mut();
+    if matches!(epochs.check(session.member, session.epoch), EpochCheck::RolledBack { .. })
+        && standing.state == State::Applicant(Cause::Moved)
+        && standing.predecessor.is_none()
+    {
+        standing.state = State::Applicant(Cause::RolledBack);
+    }
+    Some(standing)
 }
 
 async fn read(Handshaken { socket, input, .. }: &mut Handshaken) -> Option<Standing> {

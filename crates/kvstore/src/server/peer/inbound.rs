@@ -26,7 +26,7 @@ use crate::server::state::{Server, SharedServer};
 use crate::server::taken_id::check_id_is_free;
 use crate::server::warnings::PeerWarning;
 use crate::transport::buffered_socket::{BufferedSocket, Reading};
-use crate::wire::frame::{self, FRAME_BYTES_MAX, Kind};
+use crate::wire::frame::{self, FRAME_BYTES_MAX, Kind, Message as _};
 use crate::wire::handshake::{PeerHello, Refused, RefusedReason};
 use crate::wire::peer::{self, PeerMessage, Recipient};
 use crate::wire::ping;
@@ -132,6 +132,10 @@ async fn read_each(
                 let ping = ping::decode(&frame).map_err(unreadable)?;
                 server.borrow_mut().on_ping(connection, ping);
                 true
+            } else if frame.kind == Kind::REFUSED {
+                let refused = Refused::decode_body(&frame.body).map_err(unreadable)?;
+                server.borrow_mut().on_refused_by_caller(connection, &refused);
+                false
             } else if frame.kind == repair::REPAIR {
                 let (to, message) = repair::decode(&frame).map_err(unreadable)?;
                 let mut sender = None;
@@ -158,26 +162,33 @@ async fn read_each(
         if let Some(kind) = frame::kind_of(input).filter(|_| has_read) {
             report_partial_frame(&mut server.borrow_mut(), &connection.session, kind);
         }
-        has_read = false;
         if input.len() < unread_bytes {
             server.borrow().inbox.wake();
         }
         if connection.socket.is_closed() {
             return Ok(ClosedBy::ThisServer);
         }
-        if connection.socket.ready(Reading::Wanted).await? {
-            frame::make_room(input);
-            let from = connection.session.member.id;
-            match connection.socket.try_read(input)? {
-                Some(0) => return Ok(ClosedBy::Peer),
-                Some(bytes) => {
-                    server.borrow().peers.connections.count_received(from, bytes as u64);
-                    has_read = true;
-                }
-                None => {}
-            }
+        match read_more(server, connection, input).await? {
+            Some(0) => return Ok(ClosedBy::Peer),
+            bytes => has_read = bytes.is_some(),
         }
     }
+}
+
+/// Waits for the socket, and returns the number of bytes that it had, if any.
+async fn read_more(
+    server: &SharedServer,
+    connection: &OpenConnection,
+    input: &mut BytesMut,
+) -> io::Result<Option<usize>> {
+    if !connection.socket.ready(Reading::Wanted).await? {
+        return Ok(None);
+    }
+    frame::make_room(input);
+    let bytes = connection.socket.try_read(input)?;
+    let from = connection.session.member.id;
+    server.borrow().peers.connections.count_received(from, bytes.unwrap_or(0) as u64);
+    Ok(bytes)
 }
 
 /// The messages of an earlier connection to the same server may be lost.
@@ -481,6 +492,7 @@ impl Server {
                 if let BootstrapStatus::Member(cluster) = status {
                     check_id_is_free(&self.local, &cluster)?;
                     self.learn_address(connection, &cluster);
+                    self.on_reported_members(&cluster);
                 }
                 self.advance_bootstrap()?;
             }

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use raft::bootstrap::ServerAddr;
 use raft::node::Member;
-use raft::storage::EpochCheck;
+use raft::storage::{DirEpoch, EpochCheck};
 use tokio::task::spawn_local;
 use tokio::time::{Instant, sleep};
 
@@ -18,12 +18,15 @@ use super::open_connection::OpenConnection;
 use super::other_program::OtherProgram;
 use super::{Peers, inbound, snapshots};
 use crate::event::record::{Level, Record};
-use crate::peer_identity::{RETRY_AFTER, rollback_evidence};
+use crate::peer_identity::{HandshakeError, PeerSession, RETRY_AFTER, rollback_evidence};
 use crate::server::events::Event;
 use crate::server::local::LocalMember;
 use crate::server::state::{Server, SharedServer};
 use crate::server::warnings::PeerWarning;
-use crate::wire::handshake::Timing;
+use crate::transport::buffered_socket::BufferedSocket;
+use crate::wire::frame::{self, HANDSHAKE_FRAME_BYTES_MAX};
+use crate::wire::handshake::{Refused, Timing};
+use crate::wire::standing::STANDING_VERSION_MIN;
 use crate::wire::texts::CHECK_THE_NETWORK;
 
 /// Between two attempts to connect of which the next may tell more: while a leader may have
@@ -223,7 +226,7 @@ fn report_refusal(server: &SharedServer, connection: &PeerConnection, error: &Co
         server.borrow().events.emit(&event);
     }
     if let ConnectError::RolledBack(reason) = error {
-        server.borrow_mut().on_rollback_report(&connection.to, reason);
+        server.borrow_mut().on_rollback_report(connection.to.id, reason);
     }
 }
 
@@ -236,6 +239,9 @@ async fn serve(
     let Handshaken { socket, session, certificate, timing, mut input } = handshaken;
     let ServerAddr { id, address } = &connection.to;
     let recorded = server.borrow_mut().record_dial(&session, address);
+    if let Some(EpochCheck::RolledBack { seen }) = recorded {
+        report_rollback(&socket, &session, seen);
+    }
     let objection = match recorded {
         None => return ConnectionEnd::Lost,
         Some(EpochCheck::Current | EpochCheck::Restarted) => None,
@@ -251,7 +257,8 @@ async fn serve(
             PeerWarning::RolledBack,
             format!(
                 "{id} runs on a data directory that was rolled back: {}. No messages are sent to \
-                 it until it has rejoined as a new member",
+                 it until it has rejoined as a new member. If it does not, start it with an empty \
+                 directory, and run `kvctl member replace {id}`",
                 rollback_evidence(session.epoch, seen)
             ),
         )),
@@ -280,6 +287,17 @@ async fn serve(
     open.socket.close();
     connection.count_disconnect();
     end
+}
+
+/// Tells a dialed server that it was rolled back. It may be unable to dial this one, or its old log
+/// may not list it.
+fn report_rollback(socket: &BufferedSocket, peer: &PeerSession, seen: DirEpoch) {
+    if peer.version >= STANDING_VERSION_MIN {
+        let error = HandshakeError::RolledBack { member: peer.member, epoch: peer.epoch, seen };
+        let refused = Refused::new(error.reason(), error.to_string());
+        let _ = socket.append(|out| frame::encode(out, 0, &refused, HANDSHAKE_FRAME_BYTES_MAX));
+        socket.flush();
+    }
 }
 
 /// A member answers where the cluster says that it listens: what was odd about that is over.

@@ -10,11 +10,14 @@ use raft::storage::{DataDirError, EpochCheck};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::Peers;
+use super::authorize::Permission;
 use super::dial::{self, Purpose};
+use super::open_connection::OpenConnection;
 use crate::peer_identity::{Decision, PeerSession, RETRY_AFTER, VERIFY_TIMEOUT};
 use crate::server::local::LocalMember;
 use crate::server::state::{Server, SharedServer};
 use crate::server::warnings::PeerWarning;
+use crate::wire::handshake::{Refused, RefusedReason};
 use crate::wire::peer::PeerMessage;
 
 /// No dial begins after [`VERIFY_TIMEOUT`], but one that is in flight, with a slow lookup for
@@ -48,6 +51,17 @@ impl Server {
         let check = self.report_disk_failure(recorded)?;
         self.report_changed_processes();
         Some(check)
+    }
+
+    /// A peer has dialed this server, and has refused its welcome.
+    pub(super) fn on_refused_by_caller(&mut self, connection: &OpenConnection, refused: &Refused) {
+        if let RefusedReason::RolledBack { seen } = refused.reason
+            && self.local.epoch().is_rolled_back_from(seen.into())
+            && connection.session.cluster == self.local.cluster_id()
+            && self.authorizer.permission(&self.local, connection) == Permission::Member
+        {
+            self.on_rollback_report(connection.session.member.id, &refused.text);
+        }
     }
 
     /// Tells the node for which members another process speaks now.

@@ -101,7 +101,9 @@ impl Server {
         }
         texts.extend(disk_problem(local));
         texts.extend(quota_problem(local, self.maintenance.quota()));
-        texts.extend(unreachable_voters_warning(local, peers));
+        if local.membership.obstacle().is_none() {
+            texts.extend(unreachable_voters_warning(local, peers));
+        }
         texts.extend(peers.reservation_warnings(local));
         texts.extend(new_cluster_warning(local, self.bootstrap.cluster_created_at()));
         texts

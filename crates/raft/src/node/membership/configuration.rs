@@ -45,8 +45,8 @@ pub enum LearnerPlan {
     },
 }
 
-/// A process that release 0.2.0 has recorded in a configuration. Only members of that release act on
-/// such a record, and every change by a later release removes it.
+/// A process that release 0.2.0 has recorded in a configuration. Only members of that release act
+/// on such a record, and every change by a later release removes it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct RecordedStart {
     /// The member that was started.

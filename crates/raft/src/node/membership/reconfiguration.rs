@@ -101,8 +101,8 @@ impl Node {
         self.begin_checked(joint).is_ok()
     }
 
-    /// Begins a change that keeps all members, and only removes the recorded starts. Returns whether
-    /// it has begun.
+    /// Begins a change that keeps all members, and only removes the recorded starts. Returns
+    /// whether it has begun.
     pub fn remove_recorded_starts(&mut self) -> bool {
         self.begin_checked(|current| current.joint_with(current.clone().into_parts())).is_ok()
     }

@@ -118,10 +118,10 @@ impl Golden {
         for (name, meaning) in RECEIVED_ONLY {
             let mut bytes = BytesMut::from(&*HEXLOWER.decode(released[name].as_bytes()).unwrap());
             let frame = frame::decode(&mut bytes, FRAME_BYTES_MAX).unwrap().unwrap();
-            let decoded = peer::decode(&frame).unwrap();
-            assert!(
-                matches!(decoded, peer::PeerMessage::Raft { message, .. } if message.name() == meaning)
-            );
+            let Ok(peer::PeerMessage::Raft { message, .. }) = peer::decode(&frame) else {
+                panic!("{name} is no Raft message")
+            };
+            assert_eq!(message.name(), meaning);
         }
         let is_sent = |name: &&&str| RECEIVED_ONLY.iter().all(|(only, _)| only != *name);
         let gone = released.keys().filter(is_sent).filter(|name| !self.said.contains_key(**name));

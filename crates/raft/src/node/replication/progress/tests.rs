@@ -85,7 +85,7 @@ fn another_start_of_a_follower_is_asked_what_it_holds() {
     progress.on_heartbeat_ack(3);
     progress.on_restarted(Index(10));
     assert_eq!((progress.matched(), progress.next()), (Index(0), Index(11)));
-    assert_eq!((progress.in_flight_bytes(), progress.seq_acked()), (0, 3));
+    assert_eq!((progress.in_flight_bytes(), progress.seq_acked()), (0, 0));
     assert!(progress.lacks_heartbeat(4), "it was told to the earlier start");
     assert!(progress.on_rejected(Index(10), Index(8)), "below what that had acknowledged");
     assert!(progress.may_send(Index(10), 100));
