@@ -283,7 +283,9 @@ impl World {
             Some(BootstrapStatus::Member(it)) => it.members.members().any(is_running_member),
             _ => false,
         };
-        if self.servers[..self.plan.founders].iter().any(reports_a_member) {
+        // The old file names the first address of each founder.
+        let founders = self.servers[..self.plan.founders].iter();
+        if founders.filter(|it| it.address == address(it.number)).any(reports_a_member) {
             return;
         }
         for server in 0..self.plan.founders {
