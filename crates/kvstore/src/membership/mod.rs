@@ -420,6 +420,9 @@ impl Membership {
         if let Some(node) = own.leader_node() {
             let is_listed = |it: &&ServerAddr| node.configuration().address_of(it.id).is_some();
             targets.extend(others.applicants.iter().filter(is_listed).map(|it| &*it.address));
+            // An applicant that cannot dial the leader may be unable to request to join.
+            let listed = node.configuration().addresses();
+            targets.extend(listed.filter(|it| leader::is_missed(own, node, it.0)).map(|it| it.1));
         } else if self.is_searching {
             let servers = others.peers.iter().chain(others.configured);
             targets.extend(servers.map(|server| &*server.address));
