@@ -274,6 +274,10 @@ impl World {
     fn miss_the_leader(&mut self) -> Result<(), Broken> {
         let Some(leader) = self.leader() else { return Ok(()) };
         let Some(node) = self.servers[leader].node() else { return Ok(()) };
+        // A transfer that has already begun ends the term regardless of this check.
+        if node.transferring_to().is_some() {
+            return Ok(());
+        }
         let (term, configuration) = (node.term(), node.configuration());
         let runs = |member: &Member| {
             let server = &self.servers[number_of(member.id)];
