@@ -263,11 +263,16 @@ impl Settings {
         }?;
         let copied =
             super::log_owner::claim(&self.state, &lock_data_dir(&*disk)?).map_err(failed)?;
-        let mut drawn = [getrandom::u64()?, getrandom::u64()?].into_iter();
         let name = Some(self.initial_cluster.as_str()).filter(|name| !name.is_empty());
-        let draw = || Incarnation(drawn.next().unwrap_or_default());
+        let draw = random_incarnations()?;
         Ok((DataDir::open(disk, self.id, name, draw)?, moved.into_iter().chain(copied).collect()))
     }
+}
+
+/// The incarnations for [`DataDir::open`], which draws at most two and cannot handle a failure.
+pub(super) fn random_incarnations() -> Result<impl FnMut() -> Incarnation, ServeError> {
+    let mut drawn = [getrandom::u64()?, getrandom::u64()?].into_iter();
+    Ok(move || Incarnation(drawn.next().unwrap_or_default()))
 }
 
 /// Frequent snapshots are configured to save disk space, so they make the files smaller too.

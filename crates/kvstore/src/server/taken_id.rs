@@ -8,7 +8,7 @@ use std::io;
 use std::path::Path;
 
 use raft::bootstrap::ClusterInfo;
-use raft::node::{Incarnation, NodeId};
+use raft::node::NodeId;
 use raft::storage::{DataDir, DataDirReport, Stage};
 use wal::RealDisk;
 
@@ -16,6 +16,7 @@ use super::error::ServeError;
 use super::layout::Layout;
 use super::local::LocalMember;
 use super::peer::authorize::is_refusal_of_host;
+use super::settings::random_incarnations;
 
 /// The cluster has a server with this server's ID at another address.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -52,8 +53,7 @@ impl TakenId {
             }
         }
         drop(report);
-        let mut drawn = [getrandom::u64()?, getrandom::u64()?].into_iter();
-        let draw = || Incarnation(drawn.next().unwrap_or_default());
+        let draw = random_incarnations()?;
         DataDir::open(disk, NodeId::new(id)?, None, draw)?;
         Ok(())
     }

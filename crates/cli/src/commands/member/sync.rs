@@ -88,10 +88,7 @@ pub(super) async fn run(context: &CommandContext, args: SyncArgs) -> Result<(), 
     };
     let config = Config::load(file).map_err(ServeError::from)?;
     // Servers that have just started need a moment to request to join.
-    let steps = match context.until(async || current_plan(context, &config).await.ok()).await {
-        Some(steps) => steps,
-        None => current_plan(context, &config).await?,
-    };
+    let steps = retry(context, async || current_plan(context, &config).await).await?;
     if args.dry_run {
         return context.answer(&Outcome { steps, is_applied: false });
     }
@@ -101,6 +98,17 @@ pub(super) async fn run(context: &CommandContext, args: SyncArgs) -> Result<(), 
         take(context, step).await?;
     }
     context.confirm(&Outcome { steps, is_applied: true })
+}
+
+/// Repeats `attempt` until it succeeds. After the timeout, returns the result of a last attempt.
+async fn retry<T>(
+    context: &CommandContext,
+    attempt: impl AsyncFn() -> Result<T, Failure>,
+) -> Result<T, Failure> {
+    match context.until(async || attempt().await.ok()).await {
+        Some(value) => Ok(value),
+        None => attempt().await,
+    }
 }
 
 async fn current_plan(context: &CommandContext, config: &Config) -> Result<Vec<Step>, Failure> {
@@ -199,10 +207,7 @@ async fn take(context: &CommandContext, step: &Step) -> Result<(), Failure> {
             change(context, MemberChange::Replace { old: id.clone(), new: id, address }).await?;
         }
         StepKind::Remove => {
-            let leader = match context.until(async || leader_report(context).await.ok()).await {
-                Some(leader) => leader,
-                None => leader_report(context).await?,
-            };
+            let leader = retry(context, async || leader_report(context).await).await?;
             // The promotion of an earlier step may have removed it.
             if leader.members.iter().any(|it| it.id == id && it.kind != MemberKind::Joining) {
                 check_quorum_without(&leader, &id)?;

@@ -33,7 +33,7 @@ pub(super) const INCOMPLETE: &str = "incomplete";
 pub(super) const MOVING: &str = "moving-to-member";
 /// Receives the flat files if the operator has deleted or replaced `member/` before the move.
 pub(super) const REMOVED: &str = "removed-member";
-const IDENTITY: &str = "identity";
+pub(in crate::server) const IDENTITY: &str = "identity";
 
 const NOTE: &str = "kvctl moves its files into member/kvctl when it next stops or starts. Until \
                     then, copy the whole data directory.\n";

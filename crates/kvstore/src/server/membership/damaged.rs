@@ -3,7 +3,7 @@
 //! The damaged files may be the best copy that is left, so they stay untouched while the server
 //! waits. They are set aside only after a leader has committed its new identity as a learner.
 
-use raft::node::{Incarnation, RestoreError};
+use raft::node::RestoreError;
 use raft::storage::{DataDir, DataDirReport, Stage, lock_data_dir};
 use wal::RealDisk;
 
@@ -12,7 +12,7 @@ use super::state::Damaged;
 use crate::membership::DamagedDirectory;
 use crate::server::error::ServeError;
 use crate::server::local::Phase;
-use crate::server::settings::Settings;
+use crate::server::settings::{Settings, random_incarnations};
 use crate::server::state::Server;
 
 /// With so many directories set aside, the disk is failing, and an operator must decide.
@@ -64,8 +64,7 @@ fn try_open_successor(
     let may_set_aside = count_set_aside(&settings.state).map_err(failed)? < SET_ASIDE_MAX;
     remove_successor(&settings.state).map_err(failed)?;
     let successor = RealDisk::open(settings.state.join(SUCCESSOR)).map_err(failed)?;
-    let mut drawn = [getrandom::u64()?, getrandom::u64()?].into_iter();
-    let draw = || Incarnation(drawn.next().unwrap_or_default());
+    let draw = random_incarnations()?;
     let data_dir = DataDir::open(successor, settings.id, None, draw)?;
     let directory = DamagedDirectory { cluster_id, may_set_aside };
     let warning = describe(settings, damage, directory);

@@ -15,13 +15,12 @@ use std::path::{Path, PathBuf};
 
 use wal::Lock;
 
-use crate::server::layout::upgrade::is_state;
+use crate::server::layout::upgrade::{IDENTITY, is_state};
 use crate::server::log_directory::sync;
 
 pub(super) const SUCCESSOR: &str = "successor.tmp";
 pub(super) const SET_ASIDE: &str = "set-aside";
 const UNFINISHED: &str = "set-aside.tmp";
-const IDENTITY: &str = "identity";
 
 /// Takes all steps, and returns the directory that has the old files.
 pub(super) fn run(state: &Path, _: &Lock) -> io::Result<PathBuf> {
