@@ -303,3 +303,27 @@ fn copies_of_all_servers_that_elect_a_leader_leave_the_original_cluster_alone() 
     assert_eq!(ALL.map(|id| eventually("the voter", LIMIT, || voter(&original, id))), before);
     assert_eq!(get(&copies), "of the copies\n");
 }
+
+#[test]
+fn two_servers_whose_volumes_were_exchanged_serve_and_can_be_exchanged_back() {
+    let mut cluster = started("");
+    for value in ["exchanged", "exchanged back"] {
+        cluster.kill_all();
+        let [one, other] = ["s1", "s2"].map(|id| cluster.server(id).data().to_owned());
+        let between = cluster.directory().join("between");
+        for (from, to) in [(&one, &between), (&other, &one), (&between, &other)] {
+            fs::rename(from, to).unwrap();
+        }
+        cluster.start_all();
+        set(&cluster, value);
+        // The two servers are a quorum once they have applied that write.
+        let at = ["s1", "s2"].map(|id| cluster.server(id).address());
+        let get_at = |cluster: &Cluster, at| {
+            cluster.kvctl_at(at, &["get", "key", "--timeout", "60s"]).expect_code(0).stdout
+        };
+        at.iter().for_each(|at| assert_eq!(get_at(&cluster, *at).trim(), value));
+        cluster.server_mut("s3").kill();
+        assert_eq!(get_at(&cluster, at[0]).trim(), value);
+        cluster.start("s3");
+    }
+}

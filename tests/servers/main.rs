@@ -48,6 +48,7 @@ mod snapshots;
 mod stopping;
 mod stored_values;
 mod tables;
+mod two_clusters;
 mod txn;
 mod untrusted_peers;
 mod value_files;

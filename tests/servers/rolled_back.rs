@@ -252,6 +252,31 @@ fn an_intact_server_keeps_the_writes_that_copies_of_running_servers_lack() {
 }
 
 #[test]
+fn an_intact_server_is_not_merged_into_a_fork_that_has_used_its_term_again() {
+    let mut cluster = fork_without_s3(cluster(3), &["s1"]);
+    for number in 0..5 {
+        cluster.kvctl(&["set", "later", &number.to_string(), "--timeout", "60s"]).expect_code(0);
+    }
+    let term = |it: &Cluster| eventually("a term", LIMIT, || it.status()?["term"].as_u64());
+    let before = term(&cluster);
+    cluster.start("s3");
+    eventually("the report of health", LIMIT, || {
+        let health = cluster.kvctl(&["health"]);
+        (health.code != Some(0) && health.stdout.contains("forked")).then_some(())
+    });
+    let at_s3 = ["get", "later", "--stale", "--timeout", "2s"];
+    assert_eq!(cluster.kvctl_at(cluster.server("s3").address(), &at_s3).stdout, "");
+    assert_eq!(term(&cluster), before, "s3 has disrupted the others");
+    cluster.server_mut("s3").stop();
+    expect_that_s3_keeps_its_writes(cluster);
+}
+
+#[test]
+fn a_snapshot_is_also_refused_if_it_has_the_same_term_at_those_writes() {
+    expect_that_s3_refuses_a_snapshot(&["s1"]);
+}
+
+#[test]
 fn an_intact_server_refuses_a_snapshot_that_lacks_its_writes() {
     expect_that_s3_refuses_a_snapshot(&[]);
 }

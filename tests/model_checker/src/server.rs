@@ -136,6 +136,7 @@ impl Server {
         }
         let state = DurableState {
             hard_state: self.hard_state,
+            tags: Default::default(),
             start: Position::default(),
             runs,
             last: self.entries.last().map(Entry::position).unwrap_or_default(),

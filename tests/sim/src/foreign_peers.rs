@@ -70,6 +70,7 @@ impl World {
         let previous = Position { index: Index(5), term: Term(5) };
         let message = Message::Append {
             previous,
+            tag: Default::default(),
             entries: Entries::default(),
             commit: Index(5),
             heartbeat_seq: 1,

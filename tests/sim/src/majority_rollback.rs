@@ -6,6 +6,9 @@
 //!
 //! No server may lead before all voters are present, the writes of the newest copy must survive,
 //! and no revision or term may be used again.
+//!
+//! In a second scenario no peer reports the rollback, so the history forks, usually within one
+//! term. No server may then apply writes of both histories.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -36,6 +39,7 @@ use crate::server::{address, name_of, number_of};
 const NEEDS_ALL: &str = "a rolled-back majority waits for all voters";
 const KEEPS_NEWEST: &str = "the newest copy survives a rollback";
 const NOTHING_REUSED: &str = "no revision or term is used again";
+const NEVER_MERGED: &str = "two histories are never merged";
 
 /// One in so many seeds has this rollback after its cluster has run.
 const EVERY_SEEDS: u64 = 8;
@@ -56,7 +60,8 @@ impl Checks {
         if seed % EVERY_SEEDS != 7 {
             return Ok(());
         }
-        self.switches.judge(Scenario::new(seed).run())
+        self.switches.judge(Scenario::new(seed).run())?;
+        self.switches.judge(Scenario::new(seed).run_unreported())
     }
 }
 
@@ -91,7 +96,14 @@ impl Process {
             level: self.store().level(),
         };
         let predecessor = self.data_dir.identity().previous;
-        Own { server, address: &self.address, predecessor, damaged: None, sees_two_clusters: false }
+        Own {
+            server,
+            address: &self.address,
+            predecessor,
+            damaged: None,
+            sees_two_clusters: false,
+            has_sole_founder: false,
+        }
     }
 }
 
@@ -180,6 +192,49 @@ impl Scenario {
         }
     }
 
+    fn run_unreported(&mut self) -> Result<(), Broken> {
+        let count = self.disks.len();
+        (0..count).for_each(|server| self.start(server));
+        self.settle()?;
+        let copies = Vec::from_iter(self.disks.iter().take(majority(count)).map(SimDisk::fork));
+        // The restart begins a term that the copies do not know.
+        self.stop_all();
+        (0..count).for_each(|server| self.start(server));
+        let first_lost = self.writes;
+        self.settle()?;
+        self.write_and_pass()?;
+        self.stop_all();
+
+        let first_new = self.writes;
+        for (server, copy) in copies.into_iter().enumerate() {
+            self.disks[server] = copy;
+            self.start(server);
+        }
+        self.settle()?;
+        for _ in 0..self.rng.below(3) {
+            self.write_and_pass()?;
+        }
+        (majority(count)..count).for_each(|server| self.start(server));
+        for _ in 0..10 {
+            self.write();
+            self.pass(50)?;
+        }
+        let has_both = |server: &usize| {
+            let applied = self.applied_writes(*server);
+            applied.iter().any(|it| (first_lost..first_new).contains(it))
+                && applied.iter().any(|it| *it >= first_new)
+        };
+        (0..count).find(has_both).map_or(Ok(()), |server| {
+            Err(Broken::new(NEVER_MERGED, format!("{} has writes of both", name_of(server))))
+        })
+    }
+
+    /// The next leaders may reuse a term if disks are rolled back meanwhile.
+    fn stop_all(&mut self) {
+        (0..self.disks.len()).for_each(|server| self.stop(server));
+        self.leaders.clear();
+    }
+
     fn return_with_a_late_voter(&mut self) -> Result<(), Broken> {
         let (count, late) = (self.disks.len(), self.rng.place(self.disks.len()));
         (0..count).filter(|it| *it != late).for_each(|server| self.start(server));
@@ -220,7 +275,8 @@ impl Scenario {
         let empty = || Machine::new(Store::new(StoreLimits::default()));
         let loaded = data_dir.load(&log_options(), empty).expect("it loads");
         let (member, boot) = (data_dir.identity().member, data_dir.identity().boot);
-        let replica = Replica::new(Config::new(member, boot), loaded, self.rng.draw());
+        let config = Config { nonce: Some(self.rng.draw()), ..Config::new(member, boot) };
+        let replica = Replica::new(config, loaded, self.rng.draw());
         let (ticks, started) = (Arc::clone(&self.ticks), self.now());
         let clock = move || -> Duration { TICK * (ticks.load(Relaxed) - started) as u32 };
         let driver = Driver::new(replica.expect("it starts"), TICK, Arc::new(clock));
@@ -257,17 +313,16 @@ impl Scenario {
         })
     }
 
-    /// Waits until all servers are voters that have applied a new write, and returns its revision
-    /// and term.
+    /// Waits until all running servers are voters that have applied a new write, and returns its
+    /// revision and term.
     fn settle(&mut self) -> Result<(Revision, Term), Broken> {
         for _ in 0..PATIENCE_TICKS / 100 {
             let write = self.writes;
             self.write();
             self.pass(100)?;
             let is_voter = |it: &Process| it.node().configuration().is_voter(it.node().me());
-            if (0..self.disks.len()).all(|it| self.has_applied(it, write))
-                && self.running().all(is_voter)
-            {
+            let mut running = (0..self.disks.len()).filter(|it| self.processes[*it].is_some());
+            if running.all(|it| self.has_applied(it, write)) && self.running().all(is_voter) {
                 let first = self.running().next().expect("all run");
                 return Ok((first.store().revision(), first.node().term()));
             }
@@ -368,6 +423,12 @@ mod tests {
     #[test]
     fn a_cluster_returns_from_a_rolled_back_majority_in_many_seeds() {
         let failure = |seed| Some((seed, Scenario::new(seed).run().err()?));
+        assert_eq!(Vec::from_iter(sweep::fault_seeds(0..16).filter_map(failure)), []);
+    }
+
+    #[test]
+    fn an_unreported_rollback_merges_no_histories_in_many_seeds() {
+        let failure = |seed| Some((seed, Scenario::new(seed).run_unreported().err()?));
         assert_eq!(Vec::from_iter(sweep::fault_seeds(0..16).filter_map(failure)), []);
     }
 }

@@ -24,6 +24,7 @@ impl Server {
             predecessor: self.process.as_ref().and_then(|it| it.data_dir.identity().previous),
             damaged: None,
             sees_two_clusters: false,
+            has_sole_founder: false,
         })
     }
 

@@ -214,7 +214,7 @@ fn details(message: &Message) -> String {
         Message::PreVoteGranted { campaign } | Message::PreVoteRefused { campaign } => {
             format!(", for term {campaign}")
         }
-        Message::SnapshotOffer { snapshot } => format!(", up to {}", at(&snapshot.position)),
+        Message::SnapshotOffer { snapshot, .. } => format!(", up to {}", at(&snapshot.position)),
         Message::ReadIndexResponse { index, .. } => format!(", index {index}"),
         _ => String::new(),
     }

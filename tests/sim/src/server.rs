@@ -452,6 +452,7 @@ impl Server {
         let loaded = self.value_reads.as_server(load);
         let loaded = loaded.map_err(StartError::DataDir)?;
         let mut config = Config::new(data_dir.identity().member, data_dir.identity().boot);
+        config.nonce = (!self.is_old).then_some(data_dir.identity().nonce);
         config.priority_wait_timeouts = 1; // Few runs are calm for longer.
         plan.limits.apply_to(&mut config);
         let replica = Replica::new(config, loaded, seed);

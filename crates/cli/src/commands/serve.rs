@@ -370,6 +370,7 @@ impl From<ServeError> for Failure {
             | ServeError::SegmentTooSmall { .. }
             | ServeError::Restore(RestoreError::Config(_)) => Exit::Usage,
             ServeError::FoundedAgain { .. }
+            | ServeError::RivalCluster { .. }
             | ServeError::DataDir(
                 DataDirError::InUse { .. }
                 | DataDirError::OtherServer { .. }

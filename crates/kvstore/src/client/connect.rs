@@ -130,6 +130,8 @@ pub(super) struct Handshaken {
     pub(super) welcome: Welcome,
     pub(super) input: BytesMut,
     pub(super) path: Path,
+    /// What the first server on the path has reported in its handshake.
+    pub(super) directions: Directions,
 }
 
 impl Handshaken {
@@ -219,7 +221,7 @@ async fn sleep_before<T>(relayed: impl Future<Output = T>) -> T {
 }
 
 /// Completes the handshake at `address`, or at the port for clients that the server names there.
-async fn reach(
+pub(super) async fn reach(
     address: &str,
     expected: &Expected,
     limit: Duration,
@@ -338,7 +340,7 @@ async fn send_hello(
     }
     let (relays_at, is_full) = (directions.relays.then(|| address.to_owned()), directions.is_full);
     let path = Path { relays_at, is_relayed: false, is_full, may_carry_passwords };
-    Ok(Handshaken { stream, welcome, input, path })
+    Ok(Handshaken { stream, welcome, input, path, directions: *directions })
 }
 
 impl Expected {

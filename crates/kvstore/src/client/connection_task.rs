@@ -24,7 +24,9 @@ const MISSED_KEEPALIVES_MAX: u32 = 3;
 const KEEPALIVE_ID: u64 = 0;
 
 /// Spawns the task that performs the I/O of a new connection.
-pub(super) fn start(Handshaken { stream, welcome, input, path }: Handshaken) -> Arc<Connection> {
+pub(super) fn start(
+    Handshaken { stream, welcome, input, path, .. }: Handshaken,
+) -> Arc<Connection> {
     let connection = Arc::new(Connection::new(welcome, path));
     tokio::spawn(ConnectionTask::new(Arc::clone(&connection), stream, input));
     connection

@@ -47,7 +47,10 @@ impl Membership {
         true
     }
 
-    pub(super) fn is_forked_from(&self, own: &Own<'_>, other: &Standing) -> bool {
+    /// Whether another server has a history that contradicts this one. Its messages must then be
+    /// ignored, because its term could depose a leader, and its log could win an election.
+    #[must_use]
+    pub fn is_forked_from(&self, own: &Own<'_>, other: &Standing) -> bool {
         let logs = self.standing(own).log.zip(other.log.as_ref());
         logs.is_some_and(|(own, other)| own.is_forked_from(other))
     }

@@ -32,6 +32,13 @@
 //! newest log. That log has every committed entry, unless directories were rolled back. In that
 //! case, the term and the revision jump, so that those of the lost writes are not used again.
 //!
+//! # Two histories
+//!
+//! If a majority of the directories is rolled back unnoticed, the history forks. Every connection
+//! begins with the [`Standing`] of the server that has dialed, and is closed if the histories
+//! contradict each other. A server without a leader stops taking part once it finds a leader with
+//! another history. `new_cluster.rs` keeps one snapshot from becoming several clusters.
+//!
 //! # Evidence
 //!
 //! All decisions about other servers rest on *probes* (`probes.rs`): this server dials an address,
@@ -40,6 +47,7 @@
 
 mod applicant;
 mod leader;
+mod new_cluster;
 mod probes;
 mod standing;
 #[cfg(test)]
@@ -53,6 +61,7 @@ use raft::bootstrap::ServerAddr;
 use raft::node::{Configuration, Index, Member, Node, NodeId, Payload, RoleName};
 use raft::storage::{Predecessor, SuccessionCause};
 
+pub use self::new_cluster::Verdict;
 use self::probes::Probes;
 use crate::peer_identity::LocalServer;
 use crate::store::{self, Extension, FeatureLevel, Revision};
@@ -83,6 +92,8 @@ pub struct Own<'a> {
     pub damaged: Option<DamagedDirectory>,
     /// It has no log, and peers have reported different clusters.
     pub sees_two_clusters: bool,
+    /// Its cluster began with one voter, as after a restore or a recovery.
+    pub has_sole_founder: bool,
 }
 
 /// A data directory that cannot be opened.

@@ -19,6 +19,7 @@ impl Membership {
         Standing {
             member: server.me,
             cluster_id: own.cluster_id(),
+            has_sole_founder: own.has_sole_founder,
             predecessor: own.predecessor,
             address: own.address.to_owned(),
             state: self.state(own),
@@ -49,6 +50,7 @@ fn summarize(own: &Own<'_>, node: &Node) -> LogSummary {
         last: node.last(),
         committed: node.last_committed(),
         term_starts: starts.iter().skip(starts.len().saturating_sub(TERMS_MAX)).copied().collect(),
+        tags: node.term_tags().clone(),
         members: members.clone(),
         members_committed_at: Some(node.configuration_index()).filter(|it| *it <= node.commit()),
         needs_all_voters: node.has_unconfirmed_replacements(),
@@ -58,11 +60,12 @@ fn summarize(own: &Own<'_>, node: &Node) -> LogSummary {
 }
 
 impl LogSummary {
-    /// Whether both servers have committed different entries at one index. Raft rules that out, so
-    /// a majority has lost data. Entries with equal terms are not told apart.
+    /// Whether both servers have committed different entries at one index, or know different
+    /// leaders of one term. Raft rules that out, so a majority has lost data.
     pub(super) fn is_forked_from(&self, other: &LogSummary) -> bool {
         let index = self.committed.index.min(other.committed.index);
         self.term_at(index).zip(other.term_at(index)).is_some_and(|(one, other)| one != other)
+            || self.tags.is_forked_from(&other.tags)
     }
 
     fn term_at(&self, index: Index) -> Option<Term> {

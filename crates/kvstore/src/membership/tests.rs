@@ -53,7 +53,14 @@ impl Process {
             level: FeatureLevel::SUPPORTED,
         };
         let (address, predecessor) = (&*self.address, self.predecessor);
-        Own { server, address, predecessor, damaged: None, sees_two_clusters: false }
+        Own {
+            server,
+            address,
+            predecessor,
+            damaged: None,
+            sees_two_clusters: false,
+            has_sole_founder: false,
+        }
     }
 
     fn standing(&self) -> Standing {
@@ -242,4 +249,38 @@ fn a_standing_survives_its_encoding_and_no_damaged_one_causes_a_panic() {
             assert_ne!(decoded.ok().as_ref(), Some(&sent));
         }
     }
+}
+
+#[test]
+fn equal_terms_with_different_tags_are_a_fork_although_nothing_is_committed() {
+    let tagged = |tag| {
+        let mut log = at(1, 1).log.unwrap();
+        log.tags.insert(Term(2), raft::node::TermTag(tag));
+        log
+    };
+    assert!(tagged(1).is_forked_from(&tagged(2)));
+    assert!(!tagged(1).is_forked_from(&tagged(1)) && !tagged(1).is_forked_from(&tagged(0)));
+}
+
+#[test]
+fn of_two_new_clusters_only_one_goes_on() {
+    let restored = |number| {
+        let mut process = Process::new(number, 1);
+        let voter = Voter { member: member(number, 1), address: process.address.clone() };
+        let state = DurableState::new(Configuration::new(vec![voter]).unwrap());
+        process.node = Node::restore(Config::new(member(number, 1), Boot(1)), state, 1).unwrap();
+        process
+    };
+    let of_another =
+        |standing| Standing { cluster_id: Some([8; 16]), has_sole_founder: true, ..standing };
+    let second = restored(2);
+    let judge = |other: Standing| second.own().judge_rival(&other);
+    assert_eq!(judge(of_another(restored(1).standing())), Verdict::Yield);
+    let mut third = of_another(restored(3).standing());
+    assert_eq!(judge(third.clone()), Verdict::Wait);
+    third.log.as_mut().unwrap().has_leader = true;
+    assert_eq!(judge(third.clone()), Verdict::Yield);
+    assert_eq!(judge(Standing { has_sole_founder: false, ..third }), Verdict::Serve);
+    // The cluster that lists s2 is the one from which it was recovered.
+    assert_eq!(judge(of_another(leader(&[], &[]))), Verdict::Serve);
 }

@@ -78,6 +78,24 @@ pub enum ServeError {
         /// The directory.
         path: PathBuf,
     },
+    /// This server was restored or recovered, and so was another one.
+    #[error(
+        "{peer} was also restored or recovered, and already runs a new cluster named {cluster:?}. \
+         Only one server may do that; the others join it with empty data directories. Move {} \
+         away, start {id} again, and run `kvctl member sync`. To keep the data of {id} instead, \
+         stop {peer} and move its data directory away",
+        .path.display()
+    )]
+    RivalCluster {
+        /// This server.
+        id: NodeId,
+        /// The name of both clusters.
+        cluster: String,
+        /// A server of the other cluster.
+        peer: NodeId,
+        /// The data directory.
+        path: PathBuf,
+    },
     /// A command that is let in would not fit into the log.
     #[error(
         "[wal] segment ({segment_bytes} bytes) must be at least twice the maximum request size \

@@ -109,6 +109,9 @@ impl LocalMember {
                 Phase::Bootstrapping(runner) => runner.sees_two_clusters(),
                 _ => false,
             },
+            has_sole_founder: self
+                .running()
+                .is_some_and(|it| it.initial_cluster().configuration.voters().len() == 1),
         }
     }
 

@@ -329,6 +329,11 @@ async fn run_server(
     }
     let mut listeners = bound.listen(&server, &workers, limit)?;
     server.borrow_mut().advance_bootstrap()?;
+    tokio::select! {
+        biased;
+        result = membership::new_cluster::check(&server) => result?,
+        () = shutdown.as_mut() => return server.borrow_mut().local.close(),
+    }
     spawn_tasks(&server, &workers, discovery_time, reload);
     let scrubbing = spawn_local(scrub::run(Rc::clone(&server)));
     let moving = spawn_local(layout::schedule::run(Rc::clone(&server)));

@@ -50,6 +50,7 @@ impl RunningReplica {
     ) -> Result<Self, ServeError> {
         let identity = data_dir.identity();
         let mut config = NodeConfig::new(identity.member, identity.boot);
+        config.nonce = Some(identity.nonce);
         let (raft, tick) = (&settings.config.raft, settings.tick.as_nanos().max(1));
         let ticks =
             |time: &Duration| u32::try_from(time.as_nanos().div_ceil(tick)).unwrap_or(u32::MAX);

@@ -28,6 +28,9 @@ pub const BOOTSTRAP_STATUS: Kind = Kind(0x41);
 /// A part of a snapshot, or what is said about its transfer.
 pub const SNAPSHOT: Kind = Kind(0x42);
 
+/// The first protocol version in which Raft's messages may have the tag of a term.
+pub const TAGS_VERSION_MIN: u16 = 9;
+
 /// The life of the server that a message is for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Recipient {

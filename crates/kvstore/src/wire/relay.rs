@@ -26,6 +26,12 @@ pub const DUPLEX_HELLO: u64 = 1 << 17;
 /// The flag of [`Directions::is_full`].
 const FULL: u64 = 1 << 18;
 
+/// The flag of [`Directions::sees_other_cluster`].
+const OTHER_CLUSTER: u64 = 1 << 20;
+
+/// The flag of [`Directions::has_leader`].
+const LEADER: u64 = 1 << 21;
+
 /// The longest frame of these messages, and of the responses to them.
 pub const RELAY_FRAME_BYTES_MAX: u32 = 1024;
 
@@ -36,6 +42,10 @@ pub struct Directions {
     pub relays: bool,
     /// In a welcome: this connection is beyond the limit on clients, and serves no keys.
     pub is_full: bool,
+    /// In a welcome: this server is in contact with another cluster of the same name.
+    pub sees_other_cluster: bool,
+    /// In a welcome: this server has a leader.
+    pub has_leader: bool,
     /// In a refusal: this port of the same host serves clients.
     pub client_port: Option<u16>,
     /// With `client_port`: the [`fingerprint`] of the server that refuses. Ports may be forwarded,
@@ -49,10 +59,13 @@ pub fn fingerprint(welcome: &Welcome) -> u32 {
 }
 
 impl From<Directions> for u64 {
-    fn from(Directions { relays, is_full, client_port, fingerprint }: Directions) -> u64 {
-        let port = u64::from(client_port.unwrap_or(0));
-        let flags = (u64::from(relays) * RELAY_HELLO) | (u64::from(is_full) * FULL);
-        (u64::from(fingerprint) << 32) | flags | port
+    fn from(directions: Directions) -> u64 {
+        (u64::from(directions.fingerprint) << 32)
+            | (u64::from(directions.relays) * RELAY_HELLO)
+            | (u64::from(directions.is_full) * FULL)
+            | (u64::from(directions.sees_other_cluster) * OTHER_CLUSTER)
+            | (u64::from(directions.has_leader) * LEADER)
+            | u64::from(directions.client_port.unwrap_or(0))
     }
 }
 
@@ -62,6 +75,8 @@ impl From<u64> for Directions {
         Directions {
             relays: bits & RELAY_HELLO != 0,
             is_full: bits & FULL != 0,
+            sees_other_cluster: bits & OTHER_CLUSTER != 0,
+            has_leader: bits & LEADER != 0,
             client_port,
             fingerprint: (bits >> 32) as u32,
         }
@@ -119,6 +134,8 @@ mod tests {
         for (bits, directions) in [
             (0x1_0000, Directions { relays: true, ..Directions::default() }),
             (0x4_0000, Directions { is_full: true, ..Directions::default() }),
+            (0x10_0000, Directions { sees_other_cluster: true, ..Directions::default() }),
+            (0x20_0000, Directions { has_leader: true, ..Directions::default() }),
             (0x7_0000_094b, Directions { client_port: Some(2379), fingerprint: 7, ..0.into() }),
         ] {
             assert_eq!(u64::from(directions), bits);

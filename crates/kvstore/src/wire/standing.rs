@@ -2,7 +2,7 @@
 //! [`membership`](crate::membership) module decides from these reports who replaces whom.
 
 use bytes::BytesMut;
-use raft::node::{Configuration, Index, Member, Position, Term};
+use raft::node::{Configuration, Index, Member, Position, Term, TermTags};
 use raft::storage::Predecessor;
 use serde::{Deserialize, Serialize};
 
@@ -10,7 +10,8 @@ use super::frame::{self, FRAME_BYTES_MAX, Frame, FrameError, Kind};
 use super::handshake::check_address;
 use crate::store::codec::{self, DecodeError};
 
-/// The frame that follows the welcome of a probe.
+/// The frame that follows the welcome of a probe. It is also the first frame on a connection for
+/// Raft's messages.
 pub const STANDING: Kind = Kind(0x49);
 
 /// The request ID of the hello of a probe.
@@ -26,6 +27,8 @@ pub struct Standing {
     pub member: Member,
     /// The cluster to which its data directory belongs, even if that directory is damaged.
     pub cluster_id: Option<[u8; 16]>,
+    /// Whether that cluster began with one voter, as after a restore or a recovery.
+    pub has_sole_founder: bool,
     /// The incarnation that its directory has given up, until the cluster lists the present one.
     pub predecessor: Option<Predecessor>,
     /// The address at which other servers reach it.
@@ -81,6 +84,8 @@ pub struct LogSummary {
     pub committed: Position,
     /// The first entry of each of the latest terms, in ascending order.
     pub term_starts: Vec<Position>,
+    /// The known tags of the latest terms.
+    pub tags: TermTags,
     /// The newest configuration.
     pub members: Configuration,
     /// The index of that configuration, if it is committed.

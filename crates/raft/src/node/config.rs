@@ -9,6 +9,10 @@ pub struct Config {
     pub me: Member,
     /// The boot number of this server.
     pub boot: Boot,
+    /// A random number of this process. As a leader, it puts the number into its first entry, so
+    /// that other servers detect a term that rolled-back disks have used again; see
+    /// [`TermTag`](super::TermTag).
+    pub nonce: Option<u64>,
     /// Ticks between a leader's heartbeats.
     pub heartbeat_ticks: u32,
     /// The minimum election timeout, in ticks. It is also the duration of leader stickiness
@@ -64,6 +68,7 @@ impl Config {
         Self {
             me,
             boot,
+            nonce: None,
             heartbeat_ticks: Self::TICKS_PER_HEARTBEAT,
             election_ticks_min: 10 * Self::TICKS_PER_HEARTBEAT,
             election_ticks_max: 20 * Self::TICKS_PER_HEARTBEAT,

@@ -3,7 +3,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::replication::Entries;
+use super::replication::{Entries, TermTag};
 use super::types::{Boot, Entry, Index, Member, Position, SnapshotId, Term};
 
 /// A message with its sender, its receiver and the sender's current term.
@@ -56,6 +56,8 @@ pub enum Message {
     Append {
         /// The position just before the first entry, for the consistency check.
         previous: Position,
+        /// The tag of the term of `previous`.
+        tag: TermTag,
         /// Contiguous entries from `previous.index + 1`.
         entries: Entries,
         /// The leader's commit index.
@@ -124,6 +126,8 @@ pub enum Message {
     SnapshotOffer {
         /// The snapshot.
         snapshot: SnapshotId,
+        /// The tag of the term of its last entry.
+        tag: TermTag,
     },
     /// Requests a snapshot. The sender's log is intact, but it has lost the state that precedes the
     /// log.
@@ -173,6 +177,13 @@ pub enum CampaignReason {
 }
 
 impl Message {
+    /// Makes this message readable for a peer that does not know tags.
+    pub fn remove_tag(&mut self) {
+        if let Message::Append { tag, .. } | Message::SnapshotOffer { tag, .. } = self {
+            *tag = TermTag::default();
+        }
+    }
+
     /// The name of the variant, for traces and diagrams.
     #[must_use]
     pub fn name(&self) -> &'static str {

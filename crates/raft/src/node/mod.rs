@@ -67,7 +67,7 @@ pub use membership::{
 pub use message::{CampaignReason, Envelope, Message};
 pub use quorum::{Quorum, VoteResult, majority};
 pub use read_index::ReadError;
-pub use replication::{Entries, ProgressState, ProposeError};
+pub use replication::{Entries, ProgressState, ProposeError, TermTag, TermTags};
 pub use restore::{DurableState, RestoreError};
 pub use snapshot::{SnapshotDecision, StateMachineStatus};
 pub use status::{FollowerStatus, RoleName, Status};
@@ -157,6 +157,7 @@ pub struct Node {
     random: Random,
     hard_state: HardState,
     log: Log,
+    tags: TermTags,
     membership: Membership,
     /// During a relocation, the new incarnations of all voters, until one of them is elected.
     replacements: Option<Configuration>,
@@ -326,13 +327,16 @@ impl Node {
             Message::VoteRefused => {
                 self.on_vote_answer(from, term, VoteKind::Vote, VoteAnswer::Refused)
             }
-            Message::Append { previous, entries, commit, heartbeat_seq } => {
+            Message::Append { previous, tag, entries, commit, heartbeat_seq } => {
                 if let Role::Leader(_) = self.role {
                     let reason = "it claims to be a second leader in the same term";
                     self.events.push(Event::Ignored { from, reason });
                     return;
                 }
-                self.on_append(from, AppendRequest { previous, entries, commit, heartbeat_seq });
+                if self.check_tags(from, (previous.term, tag), &entries) {
+                    let append = AppendRequest { previous, entries, commit, heartbeat_seq };
+                    self.on_append(from, append);
+                }
             }
             Message::AppendAccepted { matched } => {
                 self.on_append_accepted(from, matched, matched);
@@ -344,13 +348,15 @@ impl Node {
                 self.on_append_rejected(from, previous, hint);
             }
             Message::HeartbeatAck { heartbeat_seq } => self.on_heartbeat_ack(from, heartbeat_seq),
-            Message::SnapshotOffer { snapshot } => {
+            Message::SnapshotOffer { snapshot, tag } => {
                 if let Role::Leader(_) = self.role {
                     let reason = "it claims to be a second leader in the same term";
                     self.events.push(Event::Ignored { from, reason });
                     return;
                 }
-                self.on_snapshot_offer(from, snapshot);
+                if self.check_tags(from, (snapshot.position.term, tag), &[]) {
+                    self.on_snapshot_offer(from, snapshot);
+                }
             }
             Message::SnapshotRequest { after } => self.on_snapshot_request(from, after),
             Message::ReadIndexRequest { boot, counter } => {

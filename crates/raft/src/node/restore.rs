@@ -13,7 +13,7 @@ use super::invariants::LastSeen;
 use super::membership::{Configuration, Membership};
 use super::random::Random;
 use super::read_index::FollowerReads;
-use super::replication::{Log, OrphanedProposals};
+use super::replication::{Log, OrphanedProposals, TermTags};
 use super::role::{ElectionTimer, Follower, Lag, Role};
 use super::snapshot::{Snapshots, StateMachineStatus};
 use super::types::{
@@ -30,6 +30,8 @@ pub struct DurableState {
     pub start: Position,
     /// The first position of each run of equal terms in the log, ascending.
     pub runs: Vec<Position>,
+    /// The tags of the terms in the log and in the snapshot.
+    pub tags: TermTags,
     /// The last position of the log.
     pub last: Position,
     /// A suffix of the log to keep in memory. It may be empty.
@@ -56,6 +58,7 @@ impl DurableState {
             hard_state: HardState::default(),
             start: Position::default(),
             runs: Vec::new(),
+            tags: TermTags::default(),
             last: Position::default(),
             recent: Vec::new(),
             snapshot: None,
@@ -121,7 +124,7 @@ impl Node {
     /// Returns an error if the state is inconsistent or a setting is invalid.
     pub fn restore(config: Config, state: DurableState, seed: u64) -> Result<Self, RestoreError> {
         config.check().map_err(RestoreError::Config)?;
-        let DurableState { hard_state, start, runs, last, recent, .. } = state;
+        let DurableState { hard_state, start, runs, tags, last, recent, .. } = state;
         let DurableState {
             snapshot, state_machine, configuration, configurations, corrupt, ..
         } = state;
@@ -153,6 +156,7 @@ impl Node {
             random: Random::new(seed),
             hard_state,
             log,
+            tags,
             disk: DiskLatency::default(),
             membership: Membership::new((base.index, configuration), configurations),
             replacements: None,

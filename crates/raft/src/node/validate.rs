@@ -83,7 +83,7 @@ fn check_envelope(envelope: &Envelope, me: Member) -> Result<(), &'static str> {
         Message::RepairRequest { positions } => (highest_of(positions), &[]),
         Message::RepairResponse { compacted, .. } => (*compacted, &[]),
         Message::AppendRejected { previous, hint } => ((*previous).max(hint.index), &[hint.term]),
-        Message::SnapshotOffer { snapshot } => {
+        Message::SnapshotOffer { snapshot, .. } => {
             if snapshot.position.term > *term || snapshot.position.index == Index(0) {
                 return Err(
                     "its snapshot is invalid: it is empty or has a later term than the message",

@@ -6,7 +6,7 @@ use std::io;
 
 use bytes::Bytes;
 
-use crate::node::{Configuration, Member, Position, SnapshotId, SnapshotPoint};
+use crate::node::{Configuration, Member, Position, SnapshotId, SnapshotPoint, TermTags};
 use crate::storage::state_machine::{BackgroundWork, SlowCommand, StateMachine};
 use crate::storage::{Lacking, SnapshotError, SnapshotStore};
 
@@ -25,7 +25,7 @@ pub struct JobDone<M: StateMachine> {
 
 pub(super) enum JobKind<M: StateMachine> {
     /// Writes the state as a snapshot.
-    Write { point: SnapshotPoint, terms: Vec<Position>, image: M::Image },
+    Write { point: SnapshotPoint, terms: Vec<Position>, tags: TermTags, image: M::Image },
     /// Reserves disk space for the next snapshot.
     ReserveSpace { bytes: u64 },
     /// Removes the unneeded snapshots, and immediately reserves space for the next one.
@@ -50,7 +50,7 @@ pub(super) enum JobKind<M: StateMachine> {
     WritePiece { snapshot: SnapshotId, offset: u64, pieces: Vec<Bytes> },
     /// Restores a state machine from a received snapshot, unless an attachment is missing or the
     /// snapshot comes from a log without the entry `committed`.
-    FinishReceiving { snapshot: SnapshotId, committed: Position },
+    FinishReceiving { snapshot: SnapshotId, committed: Position, tags: TermTags },
     /// Verifies a received attachment, and renames it to its final name.
     FinishAttachment(SnapshotId),
     /// Writes attachments between snapshots.
@@ -101,8 +101,8 @@ impl<M: StateMachine> Job<M> {
     pub fn run(self) -> JobDone<M> {
         let Self { store, kind } = self;
         let result = match kind {
-            JobKind::Write { point, terms, image } => {
-                let store = store.recording_terms(terms, point.position);
+            JobKind::Write { point, terms, tags, image } => {
+                let store = store.recording_terms(terms, tags, point.position);
                 JobResult::Written(store.write::<M>(&point, image))
             }
             JobKind::ReserveSpace { bytes } => JobResult::SpaceReserved(store.reserve_space(bytes)),
@@ -133,8 +133,8 @@ impl<M: StateMachine> Job<M> {
                 let written = store.write_piece(snapshot, offset, &pieces);
                 JobResult::PieceWritten(snapshot, end, written)
             }
-            JobKind::FinishReceiving { snapshot, committed }
-                if store.lacks_entry(snapshot, committed) =>
+            JobKind::FinishReceiving { snapshot, committed, tags }
+                if store.is_forked(snapshot, committed, &tags) =>
             {
                 JobResult::Forked(snapshot)
             }

@@ -238,9 +238,10 @@ impl<M: StateMachine> Replica<M> {
         match &self.machine {
             Some(machine) => {
                 let (image, terms) = (machine.image(), self.node.term_starts().to_vec());
+                let tags = self.node.term_tags().clone();
                 self.snapshots.space.is_unsettled = true;
                 self.snapshots.held_write =
-                    Some((point.position.index, JobKind::Write { point, terms, image }));
+                    Some((point.position.index, JobKind::Write { point, terms, tags, image }));
             }
             None => self.node.on_snapshot_failed(),
         }
@@ -277,8 +278,10 @@ impl<M: StateMachine> Replica<M> {
                     snapshots.jobs.push_back(JobKind::WritePiece { snapshot, offset, pieces });
                 }
                 ReceiverAction::Restore(snapshot) => {
-                    let committed = self.node.last_committed();
-                    snapshots.jobs.push_back(JobKind::FinishReceiving { snapshot, committed });
+                    let (committed, tags) =
+                        (self.node.last_committed(), self.node.term_tags().clone());
+                    let job = JobKind::FinishReceiving { snapshot, committed, tags };
+                    snapshots.jobs.push_back(job);
                 }
                 ReceiverAction::FinishAttachment(file) => {
                     snapshots.jobs.push_back(JobKind::FinishAttachment(file));

@@ -26,7 +26,7 @@ use super::snapshot_store::SnapshotOptions;
 use super::unreadable_segments::{UnreadableSegments, record_unreadable_segment};
 use crate::node::{
     Append, Configuration, DurableState, Entry, EntryKind, Fetch, HardState, Index, Payload,
-    StateMachineStatus, Term, Ticket,
+    StateMachineStatus, Term, TermTag, TermTags, Ticket,
 };
 
 /// The settings of the log and the snapshots.
@@ -333,7 +333,7 @@ impl LogStore {
         let hard_state = self.hard_state()?;
         let mut recent: VecDeque<Entry> = VecDeque::new();
         let mut recent_bytes = 0;
-        let mut configurations = Vec::new();
+        let (mut configurations, mut tags) = (Vec::new(), TermTags::default());
         let start = from_position(self.wal.log_start());
         let last = from_position(self.wal.last());
         let lost = self.lost_entries()?;
@@ -355,6 +355,7 @@ impl LogStore {
                         .map_err(|error| LogError::InvalidContent(error.to_string()))?;
                     configurations.push((entry.index, configuration));
                 }
+                tags.insert(entry.term, TermTag::of(&entry));
                 next = entry.index.next();
                 recent_bytes += entry.bytes();
                 self.replay_bytes += entry.bytes();
@@ -369,6 +370,7 @@ impl LogStore {
             hard_state,
             start,
             runs: self.wal.terms().into_iter().map(from_position).collect(),
+            tags,
             last,
             recent: recent.into(),
             snapshot: None,

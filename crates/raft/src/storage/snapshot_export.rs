@@ -293,6 +293,7 @@ impl SnapshotFile {
                 // A transfer can take the two copies from servers that know different terms.
                 Ok(HeaderStatus::Whole(mut header)) => {
                     header.terms.clone_from(&self.header.terms);
+                    header.tags.clone_from(&self.header.tags);
                     if *header == self.header {
                         continue;
                     }

@@ -8,7 +8,8 @@
 //!  12  configuration bytes u32
 //!  16  index u64            24  term u64          32  file bytes u64
 //!  40  state bytes u64      48  hash [u8; 16]     64  block bytes u32
-//!  68  up to 27 terms, ascending, each as the index u64 of its first entry and the term u64; zeros
+//!  68  up to 21 terms, ascending, each as the index u64 of its first entry and the term u64; zeros
+//! 412  the tag u32 of each of those terms; zeros
 //! 508  crc32 of the 508 before it
 //! configuration: its bytes, zeros up to a multiple of 512 less 4, crc32 of all before it
 //! blocks, all but the last of the same size: crc32 over (u64 number from 0, content), content
@@ -20,7 +21,8 @@
 //!
 //! The hash is the first half of the BLAKE3 hash of the index, the term, the configuration with its
 //! length, and the state. Equal states produce equal files, except for the list of terms, which has
-//! the latest terms that the writer knows. Earlier releases ignore that list.
+//! the latest terms that the writer knows. Release 0.2.0 writes up to 27 terms and no tags. It
+//! reads the list up to the first zero index, so it ignores the tags.
 //!
 //! The leading header and configuration are written last, after everything else is synced. The file
 //! counts as a snapshot only once it has been renamed to its final name.
@@ -35,7 +37,7 @@ use wal::File;
 use wal::disk::{read_exact_at, uninterrupted, write_all_at};
 
 use super::attachments::{Attachment, write_list};
-use crate::node::{Configuration, Index, Position, SnapshotId, Term};
+use crate::node::{Configuration, Index, Position, SnapshotId, Term, TermTag, TermTags};
 
 const MAGIC: &[u8; 8] = b"KVCTLSNP";
 /// The format version. It is incremented when the layout or the hash changes.
@@ -45,8 +47,13 @@ const WITH_ATTACHMENTS: u16 = 4;
 /// The same layout, for state version 0. It is still written so that the first release can read it.
 const UNVERSIONED_STATE: u16 = 2;
 pub(super) const SECTOR: u64 = 512;
-/// The number of terms that fit into a header.
-pub(super) const TERMS_MAX: usize = 27;
+/// The number of terms that fit into a header with their tags.
+pub(super) const TERMS_MAX: usize = 21;
+/// The number of terms that fit into a header without tags.
+const UNTAGGED_TERMS_MAX: usize = 27;
+const TERMS_AT: usize = 68;
+/// A zero index separates the tags from the terms.
+const TAGS_AT: usize = TERMS_AT + 16 * TERMS_MAX + 8;
 /// The valid block sizes, including the checksum.
 const BLOCK_BYTES: RangeInclusive<u32> = 64..=1 << 20;
 /// Configurations are small, so a greater length indicates an invalid header.
@@ -126,6 +133,7 @@ pub(crate) struct SnapshotHeader {
     pub(super) state_version: u16,
     pub(super) has_attachments: bool,
     pub(super) terms: Vec<Position>,
+    pub(super) tags: TermTags,
 }
 
 impl SnapshotHeader {
@@ -155,6 +163,8 @@ impl SnapshotHeader {
         header.extend_from_slice(&self.block_bytes.to_le_bytes());
         let terms = self.terms.iter().flat_map(|first| [first.index.0, first.term.0]);
         header.extend(terms.flat_map(u64::to_le_bytes));
+        header.resize(TAGS_AT, 0);
+        header.extend(self.terms.iter().flat_map(|it| self.tags.get(it.term).0.to_le_bytes()));
         header.resize(to_size(SECTOR) - 4, 0);
         let checksum = crc32fast::hash(&header);
         header.extend_from_slice(&checksum.to_le_bytes());
@@ -245,8 +255,8 @@ impl SnapshotHeader {
         }
         let encoded = body.get(..to_size(raw.configuration_bytes.into())).unwrap_or_default();
         let configuration = Configuration::decode(encoded).map_err(|error| error.to_string())?;
-        let RawHeader { id, state_bytes, block_bytes, state_version, terms, version, .. } = raw;
-        let has_attachments = version == WITH_ATTACHMENTS;
+        let RawHeader { id, state_bytes, block_bytes, state_version, terms, tags, .. } = raw;
+        let has_attachments = raw.version == WITH_ATTACHMENTS;
         let header = Self {
             id,
             configuration,
@@ -255,6 +265,7 @@ impl SnapshotHeader {
             state_version,
             has_attachments,
             terms,
+            tags,
         };
         match header.file_bytes() == Some(bytes) {
             true => Ok(HeaderStatus::Whole(Box::new(header))),
@@ -276,6 +287,7 @@ struct RawHeader {
     state_bytes: u64,
     block_bytes: u32,
     terms: Vec<Position>,
+    tags: TermTags,
 }
 
 /// The file size that a header states, or `None` if `head` does not start with an intact header.
@@ -292,7 +304,14 @@ fn decode_header(header: &[u8; 512]) -> Option<RawHeader> {
         Some(u64::from_le_bytes(body.get(offset..offset + 8)?.try_into().ok()?))
     };
     let position = |at| Some(Position { index: Index(number(at)?), term: Term(number(at + 8)?) });
-    let terms = (0..TERMS_MAX).map_while(|number| position(68 + 16 * number));
+    let terms = (0..UNTAGGED_TERMS_MAX).map_while(|number| position(TERMS_AT + 16 * number));
+    let terms = Vec::from_iter(terms.take_while(|first| first.index > Index(0)));
+    let mut tags = TermTags::default();
+    if terms.len() <= TERMS_MAX {
+        for (first, tag) in terms.iter().zip(body.get(TAGS_AT..)?.as_chunks().0) {
+            tags.insert(first.term, TermTag(u32::from_le_bytes(*tag)));
+        }
+    }
     Some(RawHeader {
         version: u16::from_le_bytes(body.get(8..10)?.try_into().ok()?),
         state_version: u16::from_le_bytes(body.get(10..12)?.try_into().ok()?),
@@ -304,7 +323,8 @@ fn decode_header(header: &[u8; 512]) -> Option<RawHeader> {
         },
         state_bytes: number(40)?,
         block_bytes: u32::from_le_bytes(body.get(64..68)?.try_into().ok()?),
-        terms: terms.take_while(|first| first.index > Index(0)).collect(),
+        terms,
+        tags,
     })
 }
 
@@ -386,8 +406,8 @@ impl StateWriter {
         self.header.state_version = version;
     }
 
-    pub(super) fn set_terms(&mut self, terms: Vec<Position>) {
-        self.header.terms = terms;
+    pub(super) fn set_terms(&mut self, terms: Vec<Position>, tags: TermTags) {
+        (self.header.terms, self.header.tags) = (terms, tags);
     }
 
     /// Writes the list of attachments. This must precede the first byte of the state.
@@ -413,6 +433,7 @@ impl StateWriter {
             state_version: 0,
             has_attachments: false,
             terms: Vec::new(),
+            tags: TermTags::default(),
         };
         Self {
             file,

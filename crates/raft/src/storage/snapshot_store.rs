@@ -30,7 +30,7 @@ use super::snapshot_file::{
     PieceSizes, SnapshotError, SnapshotHeader, StateWriter, StopFlag, intact_prefix,
 };
 use super::snapshot_reader::StateReader;
-use crate::node::{Configuration, Index, Position, SnapshotId, SnapshotPoint, Term};
+use crate::node::{Configuration, Index, Position, SnapshotId, SnapshotPoint, Term, TermTags};
 use crate::storage::state_machine::StateMachine;
 
 mod attached;
@@ -144,13 +144,14 @@ pub struct SnapshotStore {
     pub(crate) mended: Option<SnapshotId>,
     /// The terms that this clone records in the snapshot that it writes.
     terms: Vec<Position>,
+    tags: TermTags,
 }
 
 impl SnapshotStore {
     pub(crate) fn new(disk: Arc<dyn Disk>, lock: Arc<wal::Lock>, options: SnapshotOptions) -> Self {
         let attachments = Attachments::new(Arc::clone(&disk), None);
-        let (stop, reserved, terms) = Default::default();
-        Self { disk, _lock: lock, options, stop, reserved, attachments, mended: None, terms }
+        let (stop, reserved, terms, tags) = Default::default();
+        Self { disk, _lock: lock, options, stop, reserved, attachments, mended: None, terms, tags }
     }
 
     /// Allows attachments to be added. Otherwise they are only read.
@@ -314,7 +315,7 @@ impl SnapshotStore {
         let stop = self.stop.clone();
         let mut out = StateWriter::new(file, position, configuration, sizes, stop);
         out.set_state_version(version);
-        out.set_terms(self.terms.clone());
+        out.set_terms(self.terms.clone(), self.tags.clone());
         out.list(listed)?;
         state(&mut out)?;
         // The rest of the reserve becomes free space now, and must not count twice.

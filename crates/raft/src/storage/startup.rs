@@ -140,6 +140,7 @@ impl DataDir {
         let machine = match usable {
             Some(chosen) => {
                 state.configuration = chosen.header.configuration;
+                state.tags.merge(&chosen.header.tags);
                 Some(chosen.machine)
             }
             None if start.index == Index(0) => {

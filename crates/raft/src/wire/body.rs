@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize, Serializer};
 
 use crate::node::{
     Boot, CampaignReason, Entry, EntryKind, Index, Member, Message, Payload, Position, SnapshotId,
-    Term,
+    Term, TermTag,
 };
 use crate::replica::SnapshotMessage;
 
@@ -98,6 +98,19 @@ pub enum MessageBody<'a> {
     Priority {
         priority: u8,
     },
+    // The next two messages are used if the tag is known.
+    TaggedAppend {
+        previous: Position,
+        tag: TermTag,
+        commit: Index,
+        heartbeat_seq: u64,
+        #[serde(borrow)]
+        entries: Vec<EntryBody<'a>>,
+    },
+    TaggedSnapshotOffer {
+        snapshot: SnapshotId,
+        tag: TermTag,
+    },
 }
 
 /// An entry without its index. The entries of an append are consecutive, so their indexes follow
@@ -157,9 +170,13 @@ impl<'m> MessageBody<'m> {
             Message::VoteGranted => MessageBody::VoteGranted,
             Message::Priority { priority } => MessageBody::Priority { priority },
             Message::VoteRefused => MessageBody::VoteRefused,
-            Message::Append { previous, ref entries, commit, heartbeat_seq } => {
+            Message::Append { previous, tag, ref entries, commit, heartbeat_seq } => {
                 let entries = entries.iter().map(EntryBody::new).collect();
-                MessageBody::Append { previous, commit, heartbeat_seq, entries }
+                if tag.is_known() {
+                    MessageBody::TaggedAppend { previous, tag, commit, heartbeat_seq, entries }
+                } else {
+                    MessageBody::Append { previous, commit, heartbeat_seq, entries }
+                }
             }
             Message::AppendAccepted { matched } => MessageBody::AppendAccepted { matched },
             Message::AppendRejected { previous, hint } => {
@@ -188,7 +205,10 @@ impl<'m> MessageBody<'m> {
                 let entries = entries.iter().map(placed).collect();
                 MessageBody::RepairResponse { compacted, missing: missing.clone(), entries }
             }
-            Message::SnapshotOffer { snapshot } => MessageBody::SnapshotOffer { snapshot },
+            Message::SnapshotOffer { snapshot, tag } if tag.is_known() => {
+                MessageBody::TaggedSnapshotOffer { snapshot, tag }
+            }
+            Message::SnapshotOffer { snapshot, .. } => MessageBody::SnapshotOffer { snapshot },
             Message::SnapshotRequest { after } => MessageBody::SnapshotRequest { after },
         }
     }
@@ -215,13 +235,18 @@ impl<'m> MessageBody<'m> {
             MessageBody::Priority { priority } => Message::Priority { priority },
             MessageBody::VoteRefused => Message::VoteRefused,
             MessageBody::Append { previous, commit, heartbeat_seq, entries } => {
+                let tag = TermTag::default();
+                MessageBody::TaggedAppend { previous, tag, commit, heartbeat_seq, entries }
+                    .into_message(keep)
+            }
+            MessageBody::TaggedAppend { previous, tag, commit, heartbeat_seq, entries } => {
                 let mut index = previous.index;
                 let entries = entries.iter().map(|body| {
                     index = Index(index.0.wrapping_add(1));
                     body.to_entry(index, keep)
                 });
                 let entries = entries.collect();
-                Message::Append { previous, entries, commit, heartbeat_seq }
+                Message::Append { previous, tag, entries, commit, heartbeat_seq }
             }
             MessageBody::AppendAccepted { matched } => Message::AppendAccepted { matched },
             MessageBody::AppendRejected { previous, hint } => {
@@ -245,7 +270,12 @@ impl<'m> MessageBody<'m> {
                     entries.iter().map(|placed| placed.entry.to_entry(placed.index, keep));
                 Message::RepairResponse { entries: entries.collect(), missing, compacted }
             }
-            MessageBody::SnapshotOffer { snapshot } => Message::SnapshotOffer { snapshot },
+            MessageBody::SnapshotOffer { snapshot } => {
+                Message::SnapshotOffer { snapshot, tag: TermTag::default() }
+            }
+            MessageBody::TaggedSnapshotOffer { snapshot, tag } => {
+                Message::SnapshotOffer { snapshot, tag }
+            }
             MessageBody::SnapshotRequest { after } => Message::SnapshotRequest { after },
         }
     }

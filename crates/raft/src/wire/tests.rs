@@ -15,8 +15,13 @@ fn append(payload: impl Into<Bytes>) -> Packet {
     let (previous, term) = (Position { index: Index(4), term: Term(2) }, Term(3));
     let entry =
         Entry { index: Index(5), term, kind: EntryKind::Command, payload: Payload::new(payload) };
-    let message =
-        Message::Append { previous, entries: entry.into(), commit: Index(1), heartbeat_seq: 6 };
+    let message = Message::Append {
+        previous,
+        tag: Default::default(),
+        entries: entry.into(),
+        commit: Index(1),
+        heartbeat_seq: 6,
+    };
     Packet::Raft(Envelope { from: member("a", 7), to: member("b", 8), term, message })
 }
 

@@ -27,7 +27,7 @@ pub fn envelope(envelope: &Envelope) -> String {
             format!("last={last} by transfer")
         }
         Message::VoteGranted | Message::VoteRefused | Message::StaleTerm => String::new(),
-        Message::Append { previous, entries, commit, heartbeat_seq } => {
+        Message::Append { previous, entries, commit, heartbeat_seq, .. } => {
             let entries: Vec<String> = entries.iter().map(entry).collect();
             format!(
                 "previous={previous} commit={commit} seq={heartbeat_seq} [{}]",
@@ -46,7 +46,7 @@ pub fn envelope(envelope: &Envelope) -> String {
         }
         Message::AppendRejected { previous, hint } => format!("previous={previous} hint={hint}"),
         Message::HeartbeatAck { heartbeat_seq } => format!("seq={heartbeat_seq}"),
-        Message::SnapshotOffer { snapshot } => format!("snapshot={}", snapshot.position),
+        Message::SnapshotOffer { snapshot, .. } => format!("snapshot={}", snapshot.position),
         Message::SnapshotRequest { after } => format!("after={after}"),
         Message::ReadIndexRequest { counter, .. } => format!("counter={counter}"),
         Message::ReadIndexResponse { counter, index, .. } => {

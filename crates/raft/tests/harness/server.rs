@@ -141,6 +141,7 @@ impl Server {
         let whole_from = self.rotten.last().copied().unwrap_or_default();
         let state = DurableState {
             hard_state: self.hard_state,
+            tags: Default::default(),
             start: self.start,
             runs,
             last: self.entries.last().map_or(self.start, Entry::position),

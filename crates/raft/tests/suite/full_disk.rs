@@ -335,8 +335,13 @@ impl Follower {
         };
         let entries: Vec<Entry> = (self.last.index.0 + 1..).zip(commands).map(entry).collect();
         let (previous, commit) = (self.last, self.last.index);
-        let message =
-            Message::Append { previous, entries: entries.into(), commit, heartbeat_seq: 0 };
+        let message = Message::Append {
+            previous,
+            tag: Default::default(),
+            entries: entries.into(),
+            commit,
+            heartbeat_seq: 0,
+        };
         let (from, to) = (self.leader, self.replica.node().me());
         self.replica.step(Envelope { from, to, term: Term(1), message });
         let mut said = Said::default();

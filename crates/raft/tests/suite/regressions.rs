@@ -144,7 +144,13 @@ fn empty_entry(index: u64, term: u64) -> Entry {
 fn append(from: Member, term: u64, previous: (u64, u64), entries: Vec<Entry>) -> Envelope {
     let previous = Position { index: Index(previous.0), term: Term(previous.1) };
     let commit = entries.last().map_or(previous.index, |last| last.index);
-    let message = Message::Append { previous, entries: entries.into(), commit, heartbeat_seq: 1 };
+    let message = Message::Append {
+        previous,
+        tag: Default::default(),
+        entries: entries.into(),
+        commit,
+        heartbeat_seq: 1,
+    };
     Envelope { from, to: member(1), term: Term(term), message }
 }
 
@@ -312,6 +318,28 @@ fn entries_that_conflict_with_committed_ones_are_ignored() {
     assert_eq!(replica.node().last(), Position { index: Index(2), term: Term(2) });
     replica.step(append(member(3), 3, (1, 1), Vec::new()));
     assert_eq!(replica.status().leader, None, "it must confirm no read through that leader");
+}
+
+#[test]
+fn a_term_that_another_process_has_led_is_a_fork() {
+    let first = |number: u8| Entry { payload: Payload::new(vec![number]), ..empty_entry(2, 2) };
+    let (previous, tag) = (first(2).position(), raft::node::TermTag::of(&first(2)));
+    let (entries, commit) = (Default::default(), Index(2));
+    let snapshot = SnapshotId { position: previous, bytes: 1, hash: [0; 16] };
+    let entry_of_another = append(member(3), 2, (1, 1), vec![first(2)]);
+    for message in [
+        entry_of_another.message.clone(),
+        Message::Append { previous, tag, entries, commit, heartbeat_seq: 1 },
+        Message::SnapshotOffer { snapshot, tag },
+    ] {
+        let disk = SimDisk::new();
+        let (_data_dir, mut replica) = start(&disk, 3);
+        replica.step(append(member(2), 2, (1, 1), vec![first(1)]));
+        run(&mut replica);
+        assert!(!replica.node().is_forked());
+        replica.step(Envelope { message, ..entry_of_another.clone() });
+        assert!(replica.node().is_forked());
+    }
 }
 
 /// A disk that was full once stayed full in the eyes of a leader that had nothing to write.
@@ -560,6 +588,7 @@ fn a_read_that_a_heartbeat_picks_up_ends() {
         payload: Payload::new(configuration.encode()),
     };
     let state = raft::node::DurableState {
+        tags: Default::default(),
         hard_state: raft::node::HardState { term: Term(1), vote: None },
         start: Position::default(),
         runs: vec![founding.position()],
@@ -588,7 +617,7 @@ fn a_transfer_ends_when_a_new_leader_sends_the_entries() {
     let (_data_dir, mut replica) = start(&SimDisk::new(), 3);
     let entries = vec![empty_entry(2, 2), empty_entry(3, 2)];
     let snapshot = SnapshotId { position: entries[1].position(), bytes: 10, hash: [7; 16] };
-    let message = Message::SnapshotOffer { snapshot };
+    let message = Message::SnapshotOffer { tag: Default::default(), snapshot };
     let offer = Envelope { from: member(2), to: member(1), term: Term(2), message };
     for (envelope, is_receiving) in [(offer, true), (append(member(3), 3, (1, 1), entries), false)]
     {

@@ -13,7 +13,13 @@ use crate::single_node::{SingleNode, at, entries, member};
 
 fn append(previous: Position, terms: &[u64], commit: u64) -> Message {
     let entries = entries(previous.index.0, terms);
-    Message::Append { previous, entries: entries.into(), commit: Index(commit), heartbeat_seq: 1 }
+    Message::Append {
+        previous,
+        tag: Default::default(),
+        entries: entries.into(),
+        commit: Index(commit),
+        heartbeat_seq: 1,
+    }
 }
 
 // ------------------------------------------------------------------ elections
@@ -164,6 +170,7 @@ fn entries_that_do_not_follow_each_other_or_their_leader_are_ignored() {
             2,
             Message::Append {
                 previous,
+                tag: Default::default(),
                 entries: entries.into(),
                 commit: Index(1),
                 heartbeat_seq: 1,

@@ -94,6 +94,7 @@ impl SingleNode {
         let start = snapshot.unwrap_or_default();
         let state = DurableState {
             hard_state,
+            tags: Default::default(),
             start,
             runs,
             last: log.last().map_or(start, Entry::position),

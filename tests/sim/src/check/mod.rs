@@ -37,7 +37,7 @@ use std::fmt;
 use model::Mismatch;
 
 /// The names of all invariants.
-pub const INVARIANTS: [&str; 120] = [
+pub const INVARIANTS: [&str; 121] = [
     "a checkpoint keeps the TTL",
     "a command has the model's verdict",
     "a contender gets its lock",
@@ -151,6 +151,7 @@ pub const INVARIANTS: [&str; 120] = [
     "the store follows the model",
     "the wire",
     "tokens rise",
+    "two histories are never merged",
     "watchers have time to read a large delete",
     "what is acknowledged is the leader's",
     "what is damaged is not acknowledged",

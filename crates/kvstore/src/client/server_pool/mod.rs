@@ -9,6 +9,7 @@ mod addresses;
 mod logins;
 mod members;
 mod paths;
+mod two_clusters;
 
 pub(super) use members::refresh_members;
 
@@ -73,6 +74,8 @@ struct State {
     /// Who answered last.
     preferred: usize,
     cluster_id: Option<[u8; 16]>,
+    /// Whether a server has reported another cluster of the same name.
+    has_heard_of_rival: bool,
     /// The version of the newest member list.
     list_version: ListVersion,
     /// The server that last sent an up-to-date member list.
@@ -323,8 +326,13 @@ impl ServerPool {
         let runtime = current_runtime();
         let mut attempt = Attempt { pool: Arc::downgrade(&self), index, runtime, ended: false };
         let others = self.state().servers.get(&index).map(|it| it.addresses.alternatives());
-        let result =
-            connect_to_any(endpoint.address.clone(), others.unwrap_or_default(), &expected).await;
+        let result = async {
+            let (current, others) = (endpoint.address.clone(), others.unwrap_or_default());
+            let (address, link) = connect_to_any(current, others, &expected).await?;
+            self.check_for_rivals(&link, &expected).await?;
+            Ok::<_, ConnectError>((address, link))
+        };
+        let result = result.await;
         attempt.ended = true;
         // A program's subscriber must not hold up the calls of others, so no lock is held.
         match &result {

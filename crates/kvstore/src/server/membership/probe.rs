@@ -9,7 +9,7 @@ use tokio::time::timeout;
 
 use crate::membership::{Cause, Standing, State};
 use crate::server::peer::dial::{self, Handshaken, Purpose};
-use crate::server::state::SharedServer;
+use crate::server::state::{Server, SharedServer};
 use crate::transport::buffered_socket::{BufferedSocket, Reading};
 use crate::wire::frame::{self, FRAME_BYTES_MAX};
 use crate::wire::standing::{self, STANDING_VERSION_MIN};
@@ -19,23 +19,35 @@ const TRANSFER_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Probes an address, and reports the result.
 pub(super) async fn run(server: SharedServer, address: String) {
-    let standing = request(&server, &address).await;
+    let response = request(&server, &address, Purpose::Probe).await;
     let server = &mut *server.borrow_mut();
+    let standing =
+        response.and_then(|(standing, connection)| verify(server, standing, &connection));
     let now = server.local.started.elapsed();
     server.local.membership.on_probed(&address, standing, now);
     server.membership_task.wake.notify_one();
 }
 
-async fn request(server: &SharedServer, address: &str) -> Option<Standing> {
-    let mut connection = dial::connect(server, None, address, Purpose::Probe).await.ok()?;
+/// Returns the standing of the server at an address, and the closed connection to it.
+pub(super) async fn request(
+    server: &SharedServer,
+    address: &str,
+    purpose: Purpose,
+) -> Option<(Standing, Handshaken)> {
+    let mut connection = dial::connect(server, None, address, purpose).await.ok()?;
     let has_standing = connection.session.version >= STANDING_VERSION_MIN;
     let read = async { if has_standing { read(&mut connection).await } else { None } };
     let standing = timeout(TRANSFER_TIMEOUT, read).await;
-    let Handshaken { socket, session, certificate, .. } = connection;
-    socket.close();
-    let server = &mut *server.borrow_mut();
-    let is_trusted = server.authorizer.may_report(&server.local, certificate.as_ref(), &session);
-    let mut standing = standing.ok()?.filter(|it| it.member == session.member && is_trusted)?;
+    connection.socket.close();
+    Some((standing.ok()?.filter(|it| it.member == connection.session.member)?, connection))
+}
+
+/// Compares a standing with what this server knows about its sender.
+fn verify(server: &mut Server, mut standing: Standing, from: &Handshaken) -> Option<Standing> {
+    let Handshaken { session, certificate, .. } = from;
+    if !server.authorizer.may_report(&server.local, certificate.as_ref(), session) {
+        return None;
+    }
     // A server that has moved dials no peer that could tell it of its rollback.
     let epochs = server.local.data_dir_mut()?.peer_epochs_mut();
     if matches!(epochs.check(session.member, session.epoch), EpochCheck::RolledBack { .. })

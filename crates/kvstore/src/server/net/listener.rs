@@ -518,8 +518,14 @@ fn welcome(
         Accepted::Peer(_) | Accepted::Probe(_) | Accepted::Snapshots(_) => (to_peer(), false),
         Accepted::Relay(_) => (to_peer(), true),
     };
-    let is_full = slot.refusal().is_some();
-    respond(socket, Directions { relays, is_full, ..Directions::default() }, &welcome)
+    let directions = Directions {
+        relays,
+        is_full: slot.refusal().is_some(),
+        sees_other_cluster: server.other_cluster().is_some(),
+        has_leader: server.local.has_leader(),
+        ..Directions::default()
+    };
+    respond(socket, directions, &welcome)
 }
 
 /// Whether a client means the cluster of this server.

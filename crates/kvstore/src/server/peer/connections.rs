@@ -393,7 +393,7 @@ impl PeerConnections {
 
 impl Transport for PeerConnections {
     /// Queues a message, unless there is no connection to exactly its receiver.
-    fn send(&mut self, envelope: Envelope) {
+    fn send(&mut self, mut envelope: Envelope) {
         let Some(connection) = self.to_member(envelope.to) else {
             return self.count_dropped(envelope.to.id);
         };
@@ -401,6 +401,9 @@ impl Transport for PeerConnections {
         let Some(open) = open.as_ref() else { return };
         if open.socket.queued_bytes() > QUEUED_BYTES_MAX {
             return self.count_dropped(envelope.to.id);
+        }
+        if open.session.version < peer::TAGS_VERSION_MIN {
+            envelope.message.remove_tag();
         }
         let to = open.session.recipient();
         // A message too long for a frame cannot be sent at all; limits in bytes keep appends far

@@ -25,7 +25,9 @@ use crate::server::tls::connect_unverified;
 use crate::tls::{Remote, explain};
 use crate::transport::buffered_socket::BufferedSocket;
 use crate::wire::frame::{self, HANDSHAKE_FRAME_BYTES_MAX};
-use crate::wire::handshake::{Answer, Hello, Refused, RefusedReason, Role, Timing, VersionRange};
+use crate::wire::handshake::{
+    Answer, Hello, PeerHello, Refused, RefusedReason, Role, Timing, VersionRange,
+};
 use crate::wire::relay::{DUPLEX_HELLO, Directions, RELAY_HELLO};
 use crate::wire::standing::PROBE_HELLO;
 
@@ -51,6 +53,8 @@ pub(in crate::server) enum Purpose {
     Relay,
     /// The standing of the other side. The handshake also shows whether the clusters differ.
     Probe,
+    /// The standing of the other side, even if it belongs to another cluster of the same name.
+    ProbeAnyCluster,
 }
 
 /// Whether a connection uses TLS.
@@ -213,7 +217,7 @@ impl Server {
     /// The server `id` has refused a dial because it belongs to another cluster.
     fn on_cluster_refusal(&mut self, id: NodeId, refused: &Refused, purpose: Purpose) {
         // Startup scripts take this event to mean that the data of this server is obsolete.
-        if purpose != Purpose::Probe {
+        if !matches!(purpose, Purpose::Probe | Purpose::ProbeAnyCluster) {
             self.events.log(etcd::cluster_mismatch(id));
         }
         if !refused.text.starts_with(OTHER_NAME) {
@@ -361,6 +365,9 @@ async fn shake_hands(
         Purpose::Snapshots => (Role::Snapshots(hello), 0),
         Purpose::Relay => (Role::Peer(hello), RELAY_HELLO),
         Purpose::Probe => (Role::Peer(hello), PROBE_HELLO),
+        Purpose::ProbeAnyCluster => {
+            (Role::Peer(PeerHello { cluster_id: None, ..hello }), PROBE_HELLO)
+        }
     };
     let hello = Hello { versions: VersionRange::OURS, role };
     socket
@@ -398,7 +405,8 @@ async fn shake_hands(
             }
             Err(ConnectError::Refused(refused.with_advice()))
         }
-        Answer::Welcome(welcome) => {
+        Answer::Welcome(mut welcome) => {
+            welcome.cluster_id.take_if(|_| purpose == Purpose::ProbeAnyCluster);
             let session = server.borrow().local.identity().check_welcome(id, address, &welcome);
             let session = session.map_err(ConnectError::Refused)?;
             check_name(certificate.as_ref(), session.member.id, address)?;

@@ -30,7 +30,7 @@ use crate::wire::frame::{self, FRAME_BYTES_MAX, Kind, Message as _};
 use crate::wire::handshake::{PeerHello, Refused, RefusedReason};
 use crate::wire::peer::{self, PeerMessage, Recipient};
 use crate::wire::ping;
-use crate::wire::{DecodeError, digest, repair, server_report};
+use crate::wire::{DecodeError, digest, repair, server_report, standing};
 
 /// Reads the messages of a server that has connected, until it hangs up. If it led, it may have
 /// crashed.
@@ -132,6 +132,9 @@ async fn read_each(
                 let ping = ping::decode(&frame).map_err(unreadable)?;
                 server.borrow_mut().on_ping(connection, ping);
                 true
+            } else if frame.kind == standing::STANDING {
+                let standing = standing::decode(&frame).map_err(unreadable)?;
+                server.borrow_mut().has_same_history(connection, &standing)
             } else if frame.kind == Kind::REFUSED {
                 let refused = Refused::decode_body(&frame.body).map_err(unreadable)?;
                 server.borrow_mut().on_refused_by_caller(connection, &refused);

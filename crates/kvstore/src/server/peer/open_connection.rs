@@ -10,9 +10,11 @@ use tokio::time::Instant;
 
 use super::credential::PeerCredential;
 use crate::peer_identity::PeerSession;
+use crate::server::local::LocalMember;
 use crate::transport::buffered_socket::BufferedSocket;
 use crate::wire::frame;
 use crate::wire::peer;
+use crate::wire::standing::{self, STANDING_VERSION_MIN};
 
 /// A connection that both sides have accepted.
 #[derive(Debug)]
@@ -59,6 +61,14 @@ impl OpenConnection {
             pings: Pings::default(),
             is_to_flush,
         })
+    }
+
+    /// Queues the summary of this server's history, which must precede all messages.
+    pub(super) fn send_standing(&self, local: &LocalMember) {
+        if self.session.version >= STANDING_VERSION_MIN {
+            let own = local.membership.standing(&local.own());
+            let _ = self.socket.append(|out| standing::encode(out, &own));
+        }
     }
 
     /// Tells the other side what this server says of itself.

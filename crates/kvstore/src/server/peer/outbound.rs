@@ -272,6 +272,7 @@ async fn serve(
     connection.last_refusal.borrow_mut().clear();
     let open = OpenConnection::new(socket, session, certificate);
     connection.open.replace(Some(Rc::clone(&open)));
+    open.send_standing(&server.borrow().local);
     // A server that is in no cluster yet needs to know, and so does one that was away while this
     // one became a member.
     if let Some(status) = server.borrow().local.bootstrap_status() {

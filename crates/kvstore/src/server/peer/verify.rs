@@ -13,6 +13,7 @@ use super::Peers;
 use super::authorize::Permission;
 use super::dial::{self, Purpose};
 use super::open_connection::OpenConnection;
+use crate::membership::Standing;
 use crate::peer_identity::{Decision, PeerSession, RETRY_AFTER, VERIFY_TIMEOUT};
 use crate::server::local::LocalMember;
 use crate::server::state::{Server, SharedServer};
@@ -62,6 +63,26 @@ impl Server {
         {
             self.on_rollback_report(connection.session.member.id, &refused.text);
         }
+    }
+
+    /// Compares the history of a peer that has connected with this server's. If they have forked,
+    /// the connection must be closed.
+    pub(super) fn has_same_history(&mut self, from: &OpenConnection, standing: &Standing) -> bool {
+        let Server { local, peers, warnings, authorizer, .. } = self;
+        let member = from.session.member;
+        if !local.membership.is_forked_from(&local.own(), standing) {
+            warnings.clear_peer_warning(member, PeerWarning::Forked);
+            return true;
+        }
+        if authorizer.permission(local, from) == Permission::Member {
+            let text = format!(
+                "the history has forked: {member} and {} have different writes, because most data \
+                 directories were rolled back. Keep all data, and see `kvctl help recovery`",
+                local.me.id
+            );
+            warnings.warn_about_peer(local, peers, member, PeerWarning::Forked, text);
+        }
+        false
     }
 
     /// Tells the node for which members another process speaks now.

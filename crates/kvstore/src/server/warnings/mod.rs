@@ -70,7 +70,7 @@ impl Observation {
                 PeerWarning::TimingMismatch => is_connected(),
                 PeerWarning::RolledBack => !is_connected(),
                 PeerWarning::Unverified => peers.connections.is_one_way(about),
-                PeerWarning::Implausible | PeerWarning::ClockSkew => false,
+                PeerWarning::Implausible | PeerWarning::ClockSkew | PeerWarning::Forked => false,
             }
     }
 }
@@ -90,6 +90,8 @@ pub(super) enum PeerWarning {
     Implausible,
     /// Its wall clock differs from that of this server. Every ping shows that again.
     ClockSkew,
+    /// Its history contradicts that of this server. Every connection shows that again.
+    Forked,
 }
 
 impl PeerWarning {
@@ -108,6 +110,8 @@ impl PeerWarning {
             PeerWarning::Implausible => "peer-implausible",
             // Warning `clock-skew`: A peer's clock differs by more than a second.
             PeerWarning::ClockSkew => "clock-skew",
+            // Warning `peer-forked`: A peer has another history, so its messages are ignored.
+            PeerWarning::Forked => "peer-forked",
         }
     }
 }

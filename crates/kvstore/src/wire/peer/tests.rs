@@ -30,7 +30,13 @@ fn append(payload: &'static [u8]) -> Message {
     let empty = entry(6, EntryKind::Empty, Bytes::new());
     let command = entry(7, EntryKind::Command, Bytes::from_static(payload));
     let entries = vec![empty, command].into();
-    Message::Append { previous: at(5, 7), entries, commit: Index(4), heartbeat_seq: 3 }
+    Message::Append {
+        tag: Default::default(),
+        previous: at(5, 7),
+        entries,
+        commit: Index(4),
+        heartbeat_seq: 3,
+    }
 }
 
 #[test]
@@ -55,7 +61,7 @@ fn every_message_survives_its_encoding() {
         Message::AppendAcceptedInPart { matched: Index(3), verified: Index(5) },
         Message::RepairRequest { positions: vec![at(3, 2), at(5, 7)] },
         repair_answer(b"x"),
-        Message::SnapshotOffer { snapshot: snapshot() },
+        Message::SnapshotOffer { tag: Default::default(), snapshot: snapshot() },
         Message::SnapshotRequest { after: Index(5) },
     ];
     for message in messages {
@@ -156,13 +162,19 @@ fn what_hands_leadership_over_has_these_very_bytes() {
 
 #[test]
 fn a_payload_that_does_not_match_its_checksum_is_refused() {
-    let Message::Append { previous, entries, commit, heartbeat_seq } = append(b"x") else {
+    let Message::Append { previous, entries, commit, heartbeat_seq, .. } = append(b"x") else {
         unreachable!()
     };
     let mut entries = entries.to_vec();
     entries[1].payload.checksum ^= 1;
     let mut out = BytesMut::new();
-    let message = Message::Append { previous, entries: entries.into(), commit, heartbeat_seq };
+    let message = Message::Append {
+        previous,
+        tag: Default::default(),
+        entries: entries.into(),
+        commit,
+        heartbeat_seq,
+    };
     encode_raft(&mut out, TO, Term(9), &message).unwrap();
     let frame = frame::decode(&mut out, FRAME_BYTES_MAX).unwrap().unwrap();
     assert!(matches!(decode(&frame), Err(DecodeError::Malformed { .. })));

@@ -5,6 +5,7 @@ use crate::node::Node;
 use crate::node::events::{Event, StepDown};
 use crate::node::membership::{Reconfiguration, Voter};
 use crate::node::read_index::{FollowerReads, PendingReads};
+use crate::node::replication::TermTag;
 use crate::node::role::{ElectionTimer, Follower, Lag, Leader, Role};
 use crate::node::types::{EntryKind, Index, Member, NodeId, Payload, Term};
 use std::collections::BTreeMap;
@@ -97,7 +98,10 @@ impl Node {
         self.track_former_members();
         self.last_leader = Some((me, term));
         self.events.push(Event::BecameLeader { term, votes, voters });
-        self.append_own(EntryKind::Empty, Payload::default());
+        let number = self.config.nonce.map(|nonce| nonce.to_le_bytes().to_vec());
+        let payload = Payload::new(number.unwrap_or_default());
+        self.tags.insert(term, TermTag(payload.checksum));
+        self.append_own(EntryKind::Empty, payload);
     }
 
     /// Returns the election timer to use after a term change.

@@ -7,15 +7,15 @@
 //! so it confirms no reads.
 //!
 //! Detection needs an index at which the leader's entry has a different term from the committed
-//! one. For this reason, a snapshot lists the latest terms that it covers. A fork goes undetected
-//! if the entry has the same term in both logs.
+//! one. For this reason, a snapshot lists the latest terms that it covers. Equal terms are told
+//! apart by their [tags](super::term_tags).
 
 use std::iter::once;
 
-use super::AppendRequest;
+use super::{AppendRequest, TermTag, TermTags};
 use crate::node::Node;
 use crate::node::events::CampaignBlocker;
-use crate::node::types::{Entry, Member, Position};
+use crate::node::types::{Entry, Member, Position, Term};
 
 impl Node {
     /// The last entry of this log that is known to be committed.
@@ -34,6 +34,30 @@ impl Node {
     #[must_use]
     pub fn term_starts(&self) -> &[Position] {
         self.log.runs()
+    }
+
+    /// The known tags of the latest terms.
+    #[must_use]
+    pub fn term_tags(&self) -> &TermTags {
+        &self.tags
+    }
+
+    /// Compares the tags in a message of the leader with the known ones, and records the new ones.
+    /// `entries` follow a position of `term`. Returns false if the leader has another history.
+    pub(in crate::node) fn check_tags(
+        &mut self,
+        leader: Member,
+        (term, tag): (Term, TermTag),
+        entries: &[Entry],
+    ) -> bool {
+        let later = entries.iter().skip(entries.partition_point(|entry| entry.term <= term));
+        let tags = once((term, tag)).chain(later.map(|entry| (entry.term, TermTag::of(entry))));
+        if tags.clone().any(|(term, tag)| self.tags.contradicts(term, tag)) {
+            self.refuse_fork(leader);
+            return false;
+        }
+        tags.for_each(|(term, tag)| self.tags.insert(term, tag));
+        true
     }
 
     /// Whether an append of the current leader contradicts an entry that is committed here.

@@ -154,7 +154,7 @@ impl Node {
         let Role::Leader(leader) = &mut self.role else { return };
         let Some(progress) = leader.progress.get_mut(&member) else { return };
         if let Some(snapshot) = progress.take_offer_due() {
-            self.send(member, Message::SnapshotOffer { snapshot });
+            self.send_offer(member, snapshot);
         }
         let Role::Leader(leader) = &self.role else { return };
         let Some(progress) = leader.progress.get(&member) else { return };
@@ -184,8 +184,8 @@ impl Node {
         );
         let sent = entries.last().map(|last| (last.index, entries.bytes()));
         progress.on_sent(sent, commit, heartbeat_seq);
-        let previous = Position { index, term };
-        self.send(member, Message::Append { previous, entries, commit, heartbeat_seq });
+        let (previous, tag) = (Position { index, term }, self.tags.get(term));
+        self.send(member, Message::Append { previous, tag, entries, commit, heartbeat_seq });
     }
 
     /// Handles an acknowledgement. The follower's log matches this log up to `verified`, and counts

@@ -37,6 +37,11 @@ impl Node {
         }
     }
 
+    pub(in crate::node) fn send_offer(&mut self, to: Member, snapshot: SnapshotId) {
+        let tag = self.tags.get(snapshot.position.term);
+        self.send(to, Message::SnapshotOffer { snapshot, tag });
+    }
+
     /// The snapshot that this leader offers to `member`, and that `member` may therefore fetch.
     #[must_use]
     pub fn offer_to(&self, member: Member) -> Option<SnapshotId> {
@@ -71,7 +76,7 @@ impl Node {
             progress.set_offer(newest);
         }
         match progress.offer() {
-            Some(snapshot) => self.send(from, Message::SnapshotOffer { snapshot }),
+            Some(snapshot) => self.send_offer(from, snapshot),
             None => self.snapshots.wanted = true,
         }
     }

@@ -61,7 +61,11 @@ fn a_snapshot_that_is_received_again_is_not_overtaken_by_the_discard_of_the_firs
     let (mut snapshots, snapshot) = snapshots();
     snapshots.jobs.push_back(JobKind::Discard(snapshot));
     snapshots.jobs.push_back(JobKind::BeginReceiving(snapshot));
-    snapshots.jobs.push_back(JobKind::FinishReceiving { snapshot, committed: Position::default() });
+    snapshots.jobs.push_back(JobKind::FinishReceiving {
+        snapshot,
+        tags: Default::default(),
+        committed: Position::default(),
+    });
     let discard = snapshots.take_job().expect("nothing is before it");
     assert!(snapshots.take_job().is_some(), "to receive needs not wait");
     assert!(snapshots.take_job().is_none(), "the discard may still come");

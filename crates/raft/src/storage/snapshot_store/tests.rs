@@ -7,6 +7,7 @@ use bytes::Bytes;
 use wal::sim_disk::SimDisk;
 
 use super::*;
+use crate::node::TermTag;
 use crate::storage::state_machine::Undecodable;
 
 const AT: Position = Position { index: Index(9), term: Term(2) };
@@ -110,12 +111,17 @@ fn a_snapshot_is_received_only_as_what_was_offered() {
 fn a_snapshot_shows_a_fork_in_a_term_that_an_earlier_snapshot_has_recorded() {
     let at = |index, term| Position { index: Index(index), term: Term(term) };
     let (medium, sender) = store();
-    let write = |terms, position| {
+    let tagged = |term, tag| {
+        let mut tags = TermTags::default();
+        tags.insert(Term(term), TermTag(tag));
+        tags
+    };
+    let write = |terms, position: Position| {
         let point = SnapshotPoint { position, configuration: Configuration::default() };
-        let store = sender.clone().recording_terms(terms, position);
+        let store = sender.clone().recording_terms(terms, tagged(position.term.0, 7), position);
         store.write_with(&point, 0, |out| out.write_all(b"state")).unwrap()
     };
-    // Term `n` begins at index `10 * n`. The first three terms do not fit into the second header.
+    // Term `n` begins at index `10 * n`. The first nine terms do not fit into the second header.
     write((1..=29).map(|term| at(10 * term, term)).collect(), at(285, 28));
     let id = write(vec![at(286, 28), at(290, 29), at(300, 30)], at(305, 30));
 
@@ -124,10 +130,13 @@ fn a_snapshot_shows_a_fork_in_a_term_that_an_earlier_snapshot_has_recorded() {
     receiver.begin_receiving(id).unwrap();
     receiver.write_piece(id, 0, &[file.unwrap().into()]).unwrap();
     for index in 0..=305 {
-        assert!(!receiver.lacks_entry(id, at(index, index / 10)), "{index}");
+        assert!(!receiver.is_forked(id, at(index, index / 10), &tagged(28, 7)), "{index}");
     }
-    for forked in [at(40, 3), at(285, 27), at(300, 29), at(45, 5), at(301, 31), at(12, 5)] {
-        assert!(receiver.lacks_entry(id, forked), "{forked}");
+    for forked in [at(100, 9), at(285, 27), at(300, 29), at(105, 11), at(301, 31), at(12, 11)] {
+        assert!(receiver.is_forked(id, forked, &TermTags::default()), "{forked}");
+    }
+    for term in [28, 30] {
+        assert!(receiver.is_forked(id, at(10, 1), &tagged(term, 8)), "the tag of term {term}");
     }
 
     // The terms of the entries 306 to 400 are unknown, so the earlier list cannot be continued.

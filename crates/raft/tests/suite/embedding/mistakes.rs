@@ -138,7 +138,13 @@ fn a_received_entry_with_a_wrong_checksum_is_not_acknowledged() {
     let mut receive = |payload| {
         let (term, previous) = (Term(2), Position { index: Index(1), term: Term(1) });
         let entries = Entry { index: Index(2), term, kind: EntryKind::Command, payload }.into();
-        let message = Message::Append { previous, entries, commit: Index(2), heartbeat_seq: 1 };
+        let message = Message::Append {
+            previous,
+            tag: Default::default(),
+            entries,
+            commit: Index(2),
+            heartbeat_seq: 1,
+        };
         let envelope = Envelope { from: member(2), to: member(1), term, message };
         (run(&mut driver, Some(Input::Message(envelope))).unwrap().0, driver.take_events())
     };

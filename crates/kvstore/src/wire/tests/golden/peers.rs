@@ -8,7 +8,8 @@ use bytes::BytesMut;
 use raft::bootstrap::{BootstrapStatus, ClusterInfo, InitialCluster, ServerAddr};
 use raft::node::{
     Boot, CampaignReason, Configuration, ConfigurationParts, Entry, EntryKind, Incarnation, Index,
-    Learner, LearnerPlan, Member, Message, NodeId, Payload, Position, SnapshotId, Term, Voter,
+    Learner, LearnerPlan, Member, Message, NodeId, Payload, Position, SnapshotId, Term, TermTag,
+    Voter,
 };
 use raft::replica::SnapshotMessage;
 
@@ -29,7 +30,13 @@ fn entry(index: u64, kind: EntryKind) -> Entry {
 
 fn append(kind: EntryKind) -> Message {
     let entries = vec![entry(6, kind), entry(7, EntryKind::Command)].into();
-    Message::Append { previous: at(5, 7), entries, commit: Index(4), heartbeat_seq: 3 }
+    Message::Append {
+        tag: Default::default(),
+        previous: at(5, 7),
+        entries,
+        commit: Index(4),
+        heartbeat_seq: 3,
+    }
 }
 
 fn vote_request(reason: CampaignReason) -> Message {
@@ -64,7 +71,7 @@ fn of_every_kind() -> Vec<(&'static str, Message)> {
             compacted: Index(1),
         },
         "snapshot-offer" Message::SnapshotOffer { .. } =>
-            Message::SnapshotOffer { snapshot: snapshot() },
+            Message::SnapshotOffer { tag: Default::default(), snapshot: snapshot() },
         "snapshot-request" Message::SnapshotRequest { .. } =>
             Message::SnapshotRequest { after: Index(5) },
         "read-index-request" Message::ReadIndexRequest { .. } =>
@@ -87,7 +94,13 @@ fn raft_messages() -> Vec<(String, Message)> {
     let causes = causes.into_iter();
     let causes = causes.map(|(name, it)| (format!("vote-request/{name}"), vote_request(it)));
     let messages = of_every_kind().into_iter().map(|(name, it)| (name.to_owned(), it));
-    messages.chain(kinds).chain(causes).collect()
+    let (previous, tag, entries) = (at(5, 7), TermTag(300), Default::default());
+    let tagged = [
+        ("append", Message::Append { previous, tag, entries, commit: Index(4), heartbeat_seq: 3 }),
+        ("snapshot-offer", Message::SnapshotOffer { snapshot: snapshot(), tag }),
+    ];
+    let tagged = tagged.map(|(name, it)| (format!("{name}/tagged"), it));
+    messages.chain(kinds).chain(causes).chain(tagged).collect()
 }
 
 fn member(id: &str, incarnation: u64) -> Member {

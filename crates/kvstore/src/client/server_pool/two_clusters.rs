@@ -1,0 +1,53 @@
+//! Keeps a client from choosing between two clusters of the same name, as when the old voters start
+//! again after a failover. Its writes would go to whichever server responds first.
+//!
+//! A server reports in its handshake that it is in contact with another cluster. A client that has
+//! no cluster yet then asks all of its configured servers.
+
+use tokio::task::JoinSet;
+
+use super::{CONNECT_TIMEOUT, ServerPool};
+use crate::client::connect::{ConnectError, Expected, Handshaken, reach};
+
+impl ServerPool {
+    /// Fails if the cluster of `link` would be this client's first, and has a rival among the
+    /// configured servers.
+    pub(super) async fn check_for_rivals(
+        &self,
+        link: &Handshaken,
+        expected: &Expected,
+    ) -> Result<(), ConnectError> {
+        let mut handshakes = JoinSet::new();
+        {
+            let mut state = self.state();
+            // The servers of the other cluster may not have noticed this one yet.
+            state.has_heard_of_rival |= link.directions.sees_other_cluster;
+            if !state.has_heard_of_rival || state.cluster_id.is_some() {
+                return Ok(());
+            }
+            let cluster = Some(link.welcome.cluster.clone());
+            let any = Expected { node: None, cluster, ..expected.clone() };
+            for server in state.servers.values().filter(|it| it.addresses.is_configured()) {
+                let (address, any) = (server.endpoint().address.clone(), any.clone());
+                handshakes.spawn(async move { reach(&address, &any, CONNECT_TIMEOUT).await });
+            }
+        }
+        let others = handshakes.join_all().await.into_iter().flatten();
+        let rival = others.filter(|it| is_rival(link, it)).map(|it| it.welcome.node).min();
+        rival.map_or(Ok(()), |rival| {
+            Err(ConnectError::Wrong(format!(
+                "belongs to another cluster than {rival}, and both are named {:?}; stop the \
+                 obsolete one, or list only the servers of one; see `kvctl help zones`",
+                link.welcome.cluster
+            )))
+        })
+    }
+}
+
+/// A recovery raises the term. A server without a leader in an earlier term was therefore left
+/// behind, and must not keep clients from the recovered cluster.
+fn is_rival(chosen: &Handshaken, other: &Handshaken) -> bool {
+    let (ours, theirs) = (&chosen.welcome, &other.welcome);
+    ours.cluster_id.zip(theirs.cluster_id).is_some_and(|(ours, theirs)| ours != theirs)
+        && (other.directions.has_leader || theirs.epoch.term >= ours.epoch.term)
+}
