@@ -29,9 +29,10 @@ impl Server {
             version: env!("CARGO_PKG_VERSION").to_owned(),
             http_url: self.settings.client_urls.first().cloned(),
             disk_free_bytes: replica.and_then(Replica::disk_space).map(|space| space.free),
-            write_refusal: match self.local.node().is_some_and(|node| node.is_quarantined()) {
-                true => Some(WriteRefusal::MISMATCH),
-                false => write_refusal(&self.local, self.maintenance.quota())
+            write_refusal: match self.local.node() {
+                Some(node) if node.is_forked() => Some(WriteRefusal::FORKED),
+                Some(node) if node.is_quarantined() => Some(WriteRefusal::MISMATCH),
+                _ => write_refusal(&self.local, self.maintenance.quota())
                     .or_else(|| alarm_problem(&self.local).map(|_| WriteRefusal::ALARM)),
             },
             damaged_entries: replica.map_or(0, |replica| replica.status().damaged),

@@ -146,6 +146,8 @@ impl WriteRefusal {
     pub const QUOTA: WriteRefusal = WriteRefusal(Cow::Borrowed("quota"));
     /// The server is quarantined, because its data differs from that of other members.
     pub const MISMATCH: WriteRefusal = WriteRefusal(Cow::Borrowed("mismatch"));
+    /// The server takes no part in the cluster, because the leader has another history.
+    pub const FORKED: WriteRefusal = WriteRefusal(Cow::Borrowed("forked"));
     /// This server leads, and an alarm of etcd's API is active.
     pub const ALARM: WriteRefusal = WriteRefusal(Cow::Borrowed("alarm"));
 

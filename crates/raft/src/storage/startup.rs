@@ -67,6 +67,15 @@ struct ChosenSnapshot<M> {
     is_mended: bool,
 }
 
+impl<M> ChosenSnapshot<M> {
+    /// Adds what the header knows to the state of the log, and returns the state machine.
+    fn complete(self, state: &mut DurableState) -> M {
+        state.configuration = self.header.configuration;
+        state.tags.merge(&self.header.tags);
+        self.machine
+    }
+}
+
 struct OpenedLog {
     log: LogStore,
     findings: LogFindings,
@@ -118,8 +127,8 @@ impl DataDir {
                 _ => break (chosen, opened),
             }
         };
-        let start = log.start();
-        let usable = chosen.filter(|chosen| chosen.header.id.position.index >= start.index);
+        let start = log.start().index;
+        let usable = chosen.filter(|chosen| chosen.header.id.position.index >= start);
         let mut state = match (&usable, state) {
             (Some(_), Some(state)) => state,
             (Some(chosen), None) => {
@@ -131,19 +140,15 @@ impl DataDir {
                 }
                 log.durable_state(options.recent_bytes_max, position.index)?
             }
-            (None, _) => log.durable_state(options.recent_bytes_max, start.index)?,
+            (None, _) => log.durable_state(options.recent_bytes_max, start)?,
         };
         self.clear_unreadable_unless_damaged(&log)?;
         state.snapshot = usable.as_ref().map(|chosen| chosen.header.id);
         snapshot_findings.used = state.snapshot;
         snapshots.mended = usable.as_ref().filter(|it| it.is_mended).map(|it| it.header.id);
         let machine = match usable {
-            Some(chosen) => {
-                state.configuration = chosen.header.configuration;
-                state.tags.merge(&chosen.header.tags);
-                Some(chosen.machine)
-            }
-            None if start.index == Index(0) => {
+            Some(chosen) => Some(chosen.complete(&mut state)),
+            None if start == Index(0) => {
                 // If the log's first entry is damaged, these members can supply it.
                 state.configuration = self.founders();
                 Some(empty().attach(snapshots.attachments()))

@@ -3,6 +3,7 @@
 mod completions;
 mod data_loss;
 mod embedding;
+mod forks;
 mod full_disk;
 mod guide;
 mod joining;

@@ -25,7 +25,7 @@ const SEGMENT_BYTES: u64 = 64 << 10;
 
 /// A state machine that only counts.
 #[derive(Default)]
-struct Count(u64);
+pub(crate) struct Count(u64);
 
 impl StateMachine for Count {
     type Reply = u64;
@@ -89,7 +89,7 @@ impl HandClock {
     }
 }
 
-fn member(n: u64) -> Member {
+pub(crate) fn member(n: u64) -> Member {
     let id = NodeId::new(&format!("s{n}")).expect("a letter and a number");
     Member { id, incarnation: Incarnation(n) }
 }
@@ -108,7 +108,7 @@ fn options() -> LogOptions {
 }
 
 /// Server s1 of a cluster of `count`, founded if it is not yet.
-fn start(disk: &SimDisk, count: u64) -> (DataDir, Replica<Count>) {
+pub(crate) fn start(disk: &SimDisk, count: u64) -> (DataDir, Replica<Count>) {
     let mut data_dir =
         DataDir::open(disk.disk(), member(1).id, "demo", || Incarnation(1)).expect("a whole disk");
     if data_dir.identity().stage == Stage::New {
@@ -123,7 +123,7 @@ fn start(disk: &SimDisk, count: u64) -> (DataDir, Replica<Count>) {
     (data_dir, replica)
 }
 
-fn run(replica: &mut Replica<Count>) {
+pub(crate) fn run(replica: &mut Replica<Count>) {
     while replica.run_once(&mut Nowhere).expect("nothing fatal") {}
 }
 
@@ -136,12 +136,17 @@ fn leader(disk: &SimDisk) -> (DataDir, Replica<Count>) {
     (data_dir, replica)
 }
 
-fn empty_entry(index: u64, term: u64) -> Entry {
+pub(crate) fn empty_entry(index: u64, term: u64) -> Entry {
     let (index, term) = (Index(index), Term(term));
     Entry { index, term, kind: EntryKind::Empty, payload: Payload::default() }
 }
 
-fn append(from: Member, term: u64, previous: (u64, u64), entries: Vec<Entry>) -> Envelope {
+pub(crate) fn append(
+    from: Member,
+    term: u64,
+    previous: (u64, u64),
+    entries: Vec<Entry>,
+) -> Envelope {
     let previous = Position { index: Index(previous.0), term: Term(previous.1) };
     let commit = entries.last().map_or(previous.index, |last| last.index);
     let message = Message::Append {
@@ -302,44 +307,6 @@ fn a_term_that_no_election_can_have_reached_is_not_adopted() {
     replica.step(Envelope { from, to, term, message: Message::StaleTerm });
     run(&mut replica);
     assert_eq!(replica.status().term, Term(1));
-}
-
-/// Entries that conflict with committed ones cannot come from a leader. They once stopped the
-/// server, so that anybody could.
-#[test]
-fn entries_that_conflict_with_committed_ones_are_ignored() {
-    let disk = SimDisk::new();
-    let (_data_dir, mut replica) = start(&disk, 3);
-    replica.step(append(member(2), 2, (1, 1), vec![empty_entry(2, 2)]));
-    run(&mut replica);
-    assert_eq!(replica.status().commit, Index(2));
-    replica.step(append(member(3), 3, (1, 1), vec![empty_entry(2, 3)]));
-    run(&mut replica);
-    assert_eq!(replica.node().last(), Position { index: Index(2), term: Term(2) });
-    replica.step(append(member(3), 3, (1, 1), Vec::new()));
-    assert_eq!(replica.status().leader, None, "it must confirm no read through that leader");
-}
-
-#[test]
-fn a_term_that_another_process_has_led_is_a_fork() {
-    let first = |number: u8| Entry { payload: Payload::new(vec![number]), ..empty_entry(2, 2) };
-    let (previous, tag) = (first(2).position(), raft::node::TermTag::of(&first(2)));
-    let (entries, commit) = (Default::default(), Index(2));
-    let snapshot = SnapshotId { position: previous, bytes: 1, hash: [0; 16] };
-    let entry_of_another = append(member(3), 2, (1, 1), vec![first(2)]);
-    for message in [
-        entry_of_another.message.clone(),
-        Message::Append { previous, tag, entries, commit, heartbeat_seq: 1 },
-        Message::SnapshotOffer { snapshot, tag },
-    ] {
-        let disk = SimDisk::new();
-        let (_data_dir, mut replica) = start(&disk, 3);
-        replica.step(append(member(2), 2, (1, 1), vec![first(1)]));
-        run(&mut replica);
-        assert!(!replica.node().is_forked());
-        replica.step(Envelope { message, ..entry_of_another.clone() });
-        assert!(replica.node().is_forked());
-    }
 }
 
 /// A disk that was full once stayed full in the eyes of a leader that had nothing to write.

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use kvstore::client::{ClusterStatus, ServerCondition};
 use kvstore::diagnosis::{Cause, Finding};
+use kvstore::wire::details::WriteRefusal;
 use kvstore::wire::response::{Member, MemberKind, StatusReport};
 
 use crate::commands::details::{ServerDetails, findings, refusal_text};
@@ -27,6 +28,7 @@ pub(super) enum ProblemKind {
     WritesRefused,
     Damaged,
     Mismatch,
+    Forked,
     Disconnected,
     Behind,
     OtherCluster,
@@ -55,6 +57,7 @@ impl ProblemKind {
             ProblemKind::WritesRefused => "writes_refused",
             ProblemKind::Damaged => "damaged",
             ProblemKind::Mismatch => "mismatch",
+            ProblemKind::Forked => "forked",
             ProblemKind::Disconnected => "disconnected",
             ProblemKind::Behind => "behind",
             ProblemKind::OtherCluster => "other_cluster",
@@ -199,6 +202,11 @@ fn member_problem(
     }
     if let Some(problem) = mismatch(server) {
         return Some(problem);
+    }
+    if server.write_refusal() == Some(WriteRefusal::FORKED) {
+        let text = "has writes that the leader lacks, because the history has forked; keep its \
+                    data, and see `kvctl help recovery`";
+        return problem(ProblemKind::Forked, text);
     }
     if let Some(refusal) = server.write_refusal() {
         let text = format!("refuses writes ({})", refusal_text(&refusal));

@@ -6,6 +6,7 @@
 //! client that is shared by several runtimes has a connection to a server in each of them.
 
 mod addresses;
+mod attempt;
 mod logins;
 mod members;
 mod paths;
@@ -13,7 +14,6 @@ mod two_clusters;
 
 pub(super) use members::refresh_members;
 
-use super::cause::Cause;
 use super::connect::{ConnectError, Expected};
 use super::connection::Connection;
 use super::endpoint::Endpoint;
@@ -22,7 +22,7 @@ use super::options::{Redirect, RetryLimit, Settings};
 use super::security::Security;
 use crate::store::auth::AuthError;
 use crate::wire::LeaderHint;
-use addresses::{Addresses, connect_to_any};
+use addresses::Addresses;
 use members::ListVersion;
 use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -319,51 +319,6 @@ impl ServerPool {
         }
     }
 
-    /// Connects to one server and notes how that went.
-    async fn connect(self: Arc<ServerPool>, index: ServerIndex) {
-        let Some((endpoint, expected)) = self.target(index) else { return };
-        // If the runtime ends while this waits, the server must not stay *connecting* for ever.
-        let runtime = current_runtime();
-        let mut attempt = Attempt { pool: Arc::downgrade(&self), index, runtime, ended: false };
-        let others = self.state().servers.get(&index).map(|it| it.addresses.alternatives());
-        let result = async {
-            let (current, others) = (endpoint.address.clone(), others.unwrap_or_default());
-            let (address, link) = connect_to_any(current, others, &expected).await?;
-            self.check_for_rivals(&link, &expected).await?;
-            Ok::<_, ConnectError>((address, link))
-        };
-        let result = result.await;
-        attempt.ended = true;
-        // A program's subscriber must not hold up the calls of others, so no lock is held.
-        match &result {
-            Ok((_address, _link)) => {
-                let _server = &_link.welcome.node;
-                report!(INFO, server = %_server, endpoint.address = %_address, "connected");
-            }
-            Err(_error) => {
-                report!(DEBUG, %endpoint.address, error = %_error, "cannot connect");
-            }
-        }
-        let mut state = self.state();
-        match result {
-            Ok((address, link)) => {
-                if let Some(id) = link.welcome.cluster_id {
-                    state.cluster_id.get_or_insert(id);
-                }
-                if self.redirect == Redirect::Follow {
-                    state.start_refreshing(&self);
-                }
-                state.identify(index, Endpoint { id: Some(link.welcome.node.clone()), address });
-                if let Some(server) = state.servers.get_mut(&index) {
-                    server.set_connected(runtime, link);
-                }
-            }
-            Err(error) => state.failed(index, runtime, error),
-        }
-        drop(state);
-        self.changed.notify_waiters();
-    }
-
     /// Notes that a server answered.
     pub(super) fn note_answer(&self, index: ServerIndex) {
         self.state().preferred = index;
@@ -578,26 +533,5 @@ impl Server {
             });
         }
         self.connections.entry(runtime).or_insert(ConnectionState::Idle)
-    }
-}
-
-/// An attempt to connect that reports to the pool if it is cut off.
-struct Attempt {
-    pool: std::sync::Weak<ServerPool>,
-    index: ServerIndex,
-    runtime: RuntimeId,
-    ended: bool,
-}
-
-impl Drop for Attempt {
-    fn drop(&mut self) {
-        if self.ended {
-            return;
-        }
-        if let Some(pool) = self.pool.upgrade() {
-            let error = ConnectError::Io(Cause::other("the client's runtime has shut down"));
-            pool.state().failed(self.index, self.runtime, error);
-            pool.changed.notify_waiters();
-        }
     }
 }
