@@ -323,7 +323,8 @@ fn two_servers_whose_volumes_were_exchanged_serve_and_can_be_exchanged_back() {
         };
         at.iter().for_each(|at| assert_eq!(get_at(&cluster, *at).trim(), value));
         cluster.server_mut("s3").kill();
-        assert_eq!(get_at(&cluster, at[0]).trim(), value);
+        assert_eq!(get(&cluster).trim(), value);
         cluster.start("s3");
+        cluster.kvctl(&["health", "--wait", "--timeout", "60s"]).expect_code(0);
     }
 }

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use kvstore::client::Redirect;
 use kvstore::config::{Config, Source, parse_address};
-use kvstore::{Client, Endpoint, Fence, Revision};
+use kvstore::{Client, ClientBuilder, Endpoint, Fence, Revision};
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use serde_json::{Value, json};
 
@@ -99,7 +99,8 @@ impl CommandContext {
             (_, true) => Verbosity::Verbose,
             _ => Verbosity::Normal,
         };
-        let client = connect(&credentials, &servers, cluster.clone(), global.timeout, redirect)?;
+        let client =
+            connect(credentials.builder(), &servers, cluster.clone(), global.timeout, redirect)?;
         let context = CommandContext {
             client,
             credentials,
@@ -203,6 +204,13 @@ impl CommandContext {
         Ok(CommandContext { client, servers, redirect, ..self.clone() })
     }
 
+    /// The same session for a diagnosis, which must also work while there are two clusters.
+    pub(crate) fn inspecting(&self) -> Result<CommandContext, Failure> {
+        let (builder, cluster) = (self.credentials.builder().only_inspect(), self.cluster.clone());
+        let client = connect(builder, &self.servers, cluster, self.timeout, self.redirect)?;
+        Ok(CommandContext { client, ..self.clone() })
+    }
+
     /// The same session, whose writes happen only while these fences hold.
     pub(crate) fn fenced(&self, fences: Vec<Fence>) -> CommandContext {
         let client =
@@ -231,7 +239,7 @@ impl CommandContext {
         servers: &[ServerAddress],
         redirect: Redirect,
     ) -> Result<Client, Failure> {
-        connect(&self.credentials, servers, self.cluster.clone(), self.timeout, redirect)
+        connect(self.credentials.builder(), servers, self.cluster.clone(), self.timeout, redirect)
     }
 
     /// The servers that were given or configured.
@@ -478,13 +486,13 @@ fn known(global: &Global) -> Result<Known, Failure> {
 }
 
 fn connect(
-    credentials: &Credentials,
+    builder: ClientBuilder,
     servers: &[ServerAddress],
     cluster: Option<String>,
     timeout: Duration,
     redirect: Redirect,
 ) -> Result<Client, Failure> {
-    let mut builder = credentials.builder().endpoints(servers.iter().cloned()).timeout(timeout);
+    let mut builder = builder.endpoints(servers.iter().cloned()).timeout(timeout);
     if let Some(cluster) = cluster {
         builder = builder.cluster(cluster);
     }

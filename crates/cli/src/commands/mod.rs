@@ -135,9 +135,9 @@ async fn run(
         Command::Top(args) => top::run(context, args).await,
         Command::Quota(args) => quota::run(context, args.command).await,
         Command::Lease(args) => lease::run(context, args.command).await,
-        Command::Status => status::run(context).await,
-        Command::Health(args) => health::run(context, args).await,
-        Command::SupportBundle(args) => support::bundle(context, &args.file).await,
+        Command::Status => status::run(&context.inspecting()?).await,
+        Command::Health(args) => health::run(&context.inspecting()?, args).await,
+        Command::SupportBundle(args) => support::bundle(&context.inspecting()?, &args.file).await,
         Command::Config(ConfigArgs { command: ConfigCommand::Show { running: true, id, .. } }) => {
             support::settings(context, id.as_deref()).await
         }

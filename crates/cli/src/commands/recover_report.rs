@@ -111,6 +111,7 @@ impl Answer for RecoveryResult {
             "  kvctl serve --id ID --join {address} --addr HOST:PORT   with an empty directory"
         )?;
         writeln!(out, "  kvctl -e {address} member add ID HOST:PORT")?;
+        writeln!(out, "If the configuration file lists them, `kvctl member sync` adds them all.")?;
         writeln!(out, "{HTTP_NOTE}")?;
         writeln!(
             out,

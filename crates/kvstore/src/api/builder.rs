@@ -258,6 +258,13 @@ impl ClientBuilder {
         self
     }
 
+    /// Lets the client use the first of two clusters with the same name, to report on them.
+    #[doc(hidden)]
+    pub fn only_inspect(mut self) -> Self {
+        self.options.only_inspects = true;
+        self
+    }
+
     /// Creates the client. The first call opens the connection.
     ///
     /// # Errors

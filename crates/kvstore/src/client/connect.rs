@@ -55,6 +55,9 @@ pub(super) enum ConnectError {
     /// The server is not the expected one.
     #[error("{0}")]
     Wrong(String),
+    /// Another server responds at the address.
+    #[error("is server {found}, not {expected}; check the addresses")]
+    OtherServer { found: String, expected: String },
     /// Its cluster ID differs from the one that this client saw first.
     #[error("{}", Cause::OtherCluster)]
     OtherCluster,
@@ -66,7 +69,9 @@ impl From<ConnectError> for ServerCondition {
             ConnectError::TimedOut(after) => ServerCondition::TimedOut(after),
             ConnectError::Io(cause) => ServerCondition::Failed(cause),
             ConnectError::OtherCluster => ServerCondition::Failed(Cause::OtherCluster),
-            ConnectError::Wrong(text) => ServerCondition::Failed(Cause::Other(text)),
+            ConnectError::Wrong(_) | ConnectError::OtherServer { .. } => {
+                ServerCondition::Failed(Cause::other(error))
+            }
             ConnectError::Tls(problem, text) => ServerCondition::Refused(Cause::Tls(problem, text)),
             ConnectError::Login(error) => ServerCondition::Refused(Cause::Access(error)),
             ConnectError::Refused(_) | ConnectError::PlaintextPassword => {
@@ -94,6 +99,7 @@ impl ConnectError {
             ConnectError::Io(_) | ConnectError::TimedOut(_) => false,
             ConnectError::Login(_) | ConnectError::PlaintextPassword => true,
             ConnectError::Tls(..) | ConnectError::Wrong(_) | ConnectError::OtherCluster => true,
+            ConnectError::OtherServer { .. } => true,
             ConnectError::Refused(refused) => matches!(
                 refused.reason,
                 RefusedReason::WrongMagic
@@ -360,8 +366,8 @@ impl Expected {
             return Err(ConnectError::OtherCluster);
         }
         if let Some(node) = self.node.as_ref().filter(|node| **node != welcome.node) {
-            let text = format!("is server {}, not {node}; check the addresses", welcome.node);
-            return Err(ConnectError::Wrong(text));
+            let (found, expected) = (welcome.node.clone(), node.clone());
+            return Err(ConnectError::OtherServer { found, expected });
         }
         if self.cluster.as_ref().is_some_and(|name| *name != welcome.cluster) {
             let text = format!("belongs to another cluster, \"{}\"", welcome.cluster);

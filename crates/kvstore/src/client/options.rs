@@ -20,6 +20,8 @@ pub(crate) struct Settings {
     /// When calls give up on unreachable servers.
     pub(crate) retry_limit: RetryLimit,
     pub(crate) security: Security,
+    /// Whether the client only inspects servers, and so may use either of two clusters.
+    pub(crate) only_inspects: bool,
 }
 
 /// What the client does when it reaches a server that is not the leader.
@@ -66,6 +68,7 @@ impl Default for Settings {
             redirect: Redirect::Follow,
             retry_limit: RetryLimit::Unlimited,
             security: Security::default(),
+            only_inspects: false,
         }
     }
 }

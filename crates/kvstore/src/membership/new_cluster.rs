@@ -30,14 +30,16 @@ impl Own<'_> {
 
     /// Judges the server that has responded to a probe with the name of this cluster.
     ///
-    /// A cluster that lists this server's ID is the one that the operator has given up.
+    /// A cluster that lists this server's ID is the one that the operator has given up. So is a
+    /// cluster of several members without a leader.
     #[must_use]
     pub fn judge_rival(&self, other: &Standing) -> Verdict {
         let id = self.server.me.id;
         let is_rival = other.has_sole_founder && other.cluster_id != self.server.cluster_id;
         match other.log.as_ref().filter(|log| is_rival && log.members.address_of(id).is_none()) {
             None => Verdict::Serve,
-            Some(log) if log.has_leader || log.members.members().count() > 1 => Verdict::Yield,
+            Some(log) if log.has_leader => Verdict::Yield,
+            Some(log) if log.members.members().count() > 1 => Verdict::Serve,
             Some(_) if other.member.id < id => Verdict::Yield,
             Some(_) => Verdict::Wait,
         }

@@ -80,21 +80,21 @@ pub enum ServeError {
     },
     /// This server was restored or recovered, and so was another one.
     #[error(
-        "{peer} was also restored or recovered, and already runs a new cluster named {cluster:?}. \
-         Only one server may do that; the others join it with empty data directories. Move {} \
-         away, start {id} again, and run `kvctl member sync`. To keep the data of {id} instead, \
-         stop {peer} and move its data directory away",
+        "{id} does not serve, because {peer} has already started another cluster of the same \
+         name. Restore or recover only one server; the others join it with empty data \
+         directories. Move {} away, start {id} again, and run `kvctl member sync`. To keep the \
+         data of {id} instead, stop {peer}, move its data directory away, and delete {record}",
         .path.display()
     )]
     RivalCluster {
         /// This server.
         id: NodeId,
-        /// The name of both clusters.
-        cluster: String,
         /// A server of the other cluster.
         peer: NodeId,
         /// The data directory.
         path: PathBuf,
+        /// The file that keeps this server from starting.
+        record: String,
     },
     /// A command that is let in would not fit into the log.
     #[error(

@@ -14,6 +14,7 @@ use tokio::sync::Notify;
 
 use super::error::ServeError;
 use super::layout::{Layout, Prepared, has_state, is_member_state};
+use super::membership::exchanged;
 use super::options::{Exposure, Launch};
 use super::text::shell_word;
 use super::warnings::insecure;
@@ -239,16 +240,9 @@ impl Settings {
         warning.into_iter().for_each(|text| self.add_warning("data-directory", text));
         let (data_dir, warnings) = match self.open_state() {
             Err(ServeError::DataDir(DataDirError::OtherServer { found, .. }))
-                if self.is_exchanged_with(found) =>
+                if exchanged::may_run_as(self, found) =>
             {
-                let text = format!(
-                    "{} belongs to {found}, so this server runs as {found} instead of {}, and the \
-                     cluster will list {found} at this address. If volumes were exchanged, \
-                     exchange them back, or exchange the addresses in the configuration file",
-                    self.data_path().display(),
-                    self.id
-                );
-                self.add_warning("data-directory", text);
+                self.add_warning("data-directory", exchanged::warning(self, found));
                 self.id = found;
                 self.open_state()
             }
@@ -256,19 +250,6 @@ impl Settings {
         }?;
         warnings.into_iter().for_each(|text| self.add_warning("data-directory", text));
         Ok(data_dir)
-    }
-
-    /// Whether the directory of the server `found` is mounted in the place of this server's. If its
-    /// own path was given, the command line is wrong. A separate log would not have moved with it.
-    fn is_exchanged_with(&self, found: NodeId) -> bool {
-        let path_of = |id: NodeId| self.config.node.data.directory(id.as_str());
-        let is_its_path = path_of(found) != path_of(self.id)
-            && path_of(found)
-                .canonicalize()
-                .is_ok_and(|it| self.data.canonicalize().ok() == Some(it));
-        self.initial_servers.iter().any(|it| it.id == found)
-            && !is_its_path
-            && self.wal_dir().is_none()
     }
 
     /// Whether the state is in real files, and not on a simulated disk.

@@ -1,6 +1,7 @@
 //! Inspects the data directory of a stopped server: its identity, its initial cluster, and whether
 //! anything that a start needs is missing.
 
+use std::collections::BTreeSet;
 use std::io;
 use std::sync::Arc;
 
@@ -18,7 +19,7 @@ use super::log_store::LogError;
 use super::snapshot_file::SnapshotError;
 use super::snapshot_store::{Origin, SnapshotOptions, SnapshotStore};
 use crate::bootstrap::InitialCluster;
-use crate::node::Index;
+use crate::node::{Index, NodeId};
 
 /// The findings about a data directory, except for the contents of its log. The report holds the
 /// directory's lock, so no server can start on it.
@@ -32,8 +33,8 @@ pub struct DataDirReport {
     pub is_identity_damaged: bool,
     /// The initial cluster, if it is readable.
     pub initial_cluster: Option<InitialCluster>,
-    /// Whether the server has ever been connected to another one.
-    pub has_peers: bool,
+    /// The servers to which this one has been connected.
+    pub peers: BTreeSet<NodeId>,
     /// The reasons why a start would fail, other than the contents of the log. Each is a
     /// [`DataDirError::LostHistory`].
     pub lost: Vec<DataDirError>,
@@ -99,7 +100,7 @@ impl DataDirReport {
             identity: None,
             is_identity_damaged: false,
             initial_cluster: None,
-            has_peers: false,
+            peers: BTreeSet::new(),
             lost: Vec::new(),
             log: None,
             active_dir: None,
@@ -117,7 +118,7 @@ impl DataDirReport {
         };
         let log = subdirectory(LOG)?;
         report.snapshots = subdirectory(SNAPSHOTS)?;
-        report.has_peers = super::PeerEpochs::has_peers_in(active_dir);
+        report.peers = super::PeerEpochs::peers_in(active_dir);
         report.note(check_data_loss_marker(active_dir, log.as_deref()))?;
         if let Some(Some(file)) = report.note(find_identity(disk, log.as_deref()))? {
             report.is_identity_damaged = file.was_repaired();

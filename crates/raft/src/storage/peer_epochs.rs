@@ -26,7 +26,7 @@
 //! loses at most the latest update. If both are corrupt, the server reports that and starts anyway:
 //! the loss weakens rollback detection, but does not affect this server's own votes or entries.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 
 use wal::{Disk, File};
@@ -180,11 +180,11 @@ impl PeerEpochs {
         !self.seen.is_empty()
     }
 
-    /// Like [`has_peers`](Self::has_peers), for a directory that must not be modified.
-    pub(super) fn has_peers_in(disk: &dyn Disk) -> bool {
-        let Ok(file) = disk.open(NAME) else { return false };
-        let mut slots = read_slots(file.as_ref()).into_iter().flatten();
-        slots.any(|(_, seen)| !seen.is_empty())
+    /// The IDs of the recorded peers, for a directory that must not be modified.
+    pub(super) fn peers_in(disk: &dyn Disk) -> BTreeSet<NodeId> {
+        let Ok(file) = disk.open(NAME) else { return BTreeSet::new() };
+        let slots = read_slots(file.as_ref()).into_iter().flatten();
+        slots.flat_map(|(_, seen)| seen.into_keys()).map(|member| member.id).collect()
     }
 
     /// The epoch that was last recorded durably for a peer.

@@ -1,5 +1,5 @@
-//! Records the members of which two processes have run at the same time. Earlier versions ignore
-//! the file.
+//! Records rivals: the members of which two processes have run at the same time, and the new
+//! cluster to which this one has yielded. Earlier versions ignore both files.
 
 use std::collections::BTreeSet;
 
@@ -8,8 +8,25 @@ use super::data_dir::{DataDir, DataDirError};
 use crate::node::{Incarnation, Member, NodeId};
 
 const NAME: &str = "rivals";
+const YIELDED: &str = "yielded-to";
 
 impl DataDir {
+    /// The [recorded](Self::note_yielded_to) server, and the path of that record.
+    #[must_use]
+    pub fn yielded_to(&self) -> Option<(NodeId, String)> {
+        let note = read_note(self.notes().as_ref(), YIELDED).ok()??.ok()?;
+        Some((NodeId::new(note.trim()).ok()?, self.notes().path(YIELDED)))
+    }
+
+    /// Durably records that this new cluster must not serve, because that of `server` does.
+    ///
+    /// # Errors
+    /// The disk failed.
+    pub fn note_yielded_to(&self, server: NodeId) -> Result<(), DataDirError> {
+        set_note(self.notes().as_ref(), YIELDED, Some(&format!("{server}\n")))
+            .map_err(|source| DataDirError::Io { path: self.path(YIELDED), source })
+    }
+
     /// The [recorded](Self::note_contested_members) members, as far as the file is readable.
     #[must_use]
     pub fn contested_members(&self) -> BTreeSet<Member> {

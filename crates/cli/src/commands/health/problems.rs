@@ -204,8 +204,8 @@ fn member_problem(
         return Some(problem);
     }
     if server.write_refusal() == Some(WriteRefusal::FORKED) {
-        let text = "has writes that the leader lacks, because the history has forked; keep its \
-                    data, and see `kvctl help recovery`";
+        let text = "may have writes that the leader lacks, because the history has forked; keep \
+                    its data, and see `kvctl help recovery`";
         return problem(ProblemKind::Forked, text);
     }
     if let Some(refusal) = server.write_refusal() {

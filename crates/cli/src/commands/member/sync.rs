@@ -149,6 +149,15 @@ fn plan(leader: &StatusReport, servers: &[ServerConfig]) -> Result<Vec<Step>, Fa
             StepKind::Await
         } else if there(|kind| matches!(kind, MemberKind::Voter | MemberKind::Learner)) {
             continue;
+        } else if let Some(other) = leader.members.iter().find(|it| {
+            it.address == *address
+                && it.id != *id
+                && servers.iter().any(|server| server.id == it.id)
+        }) {
+            let text = format!("the cluster lists {} at {address}, and not {id}", other.id);
+            return Err(Failure::new(Exit::Refused, text).hint(
+                "if volumes were exchanged, exchange them back; otherwise correct the file",
+            ));
         } else {
             let text =
                 format!("{id} is not a member at {address}, and is not waiting there to join");

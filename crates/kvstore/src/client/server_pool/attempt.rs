@@ -5,11 +5,27 @@ use std::sync::Arc;
 use super::addresses::connect_to_any;
 use super::{RuntimeId, ServerIndex, ServerPool, current_runtime};
 use crate::client::cause::Cause;
-use crate::client::connect::ConnectError;
+use crate::client::connect::{ConnectError, Expected, Handshaken};
 use crate::client::endpoint::Endpoint;
 use crate::client::options::Redirect;
 
 impl ServerPool {
+    /// If another known server responds at an address, the two may have exchanged their volumes.
+    /// The expected one is then at an address of that server.
+    async fn connect_after_exchange(
+        &self,
+        error: &ConnectError,
+        expected: &Expected,
+    ) -> Option<(String, Handshaken)> {
+        let ConnectError::OtherServer { found, .. } = error else { return None };
+        let (current, others) = {
+            let state = self.state();
+            let addresses = &state.servers.get(&state.find_by_id(found)?)?.addresses;
+            (addresses.current.address.clone(), addresses.alternatives())
+        };
+        connect_to_any(current, others, expected).await.ok()
+    }
+
     /// Connects to one server and notes how that went.
     pub(super) async fn connect(self: Arc<ServerPool>, index: ServerIndex) {
         let Some((endpoint, expected)) = self.target(index) else { return };
@@ -19,7 +35,10 @@ impl ServerPool {
         let others = self.state().servers.get(&index).map(|it| it.addresses.alternatives());
         let result = async {
             let (current, others) = (endpoint.address.clone(), others.unwrap_or_default());
-            let (address, link) = connect_to_any(current, others, &expected).await?;
+            let (address, link) = match connect_to_any(current, others, &expected).await {
+                Err(error) => self.connect_after_exchange(&error, &expected).await.ok_or(error)?,
+                Ok(connected) => connected,
+            };
             self.check_for_rivals(&link, &expected).await?;
             Ok::<_, ConnectError>((address, link))
         };

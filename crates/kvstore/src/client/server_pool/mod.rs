@@ -62,6 +62,8 @@ pub(super) struct ServerPool {
     redirect: Redirect,
     security: Security,
     login_timeout: Duration,
+    /// How long the search for another cluster may take; `None` if any cluster will do.
+    rival_timeout: Option<Duration>,
 }
 
 #[derive(Debug, Default)]
@@ -170,6 +172,8 @@ impl ServerPool {
             redirect,
             security,
             login_timeout,
+            rival_timeout: (!settings.only_inspects)
+                .then(|| CONNECT_TIMEOUT.min(settings.timeout / 3)),
         }
     }
 

@@ -5,8 +5,9 @@
 //! no cluster yet then asks all of its configured servers.
 
 use tokio::task::JoinSet;
+use tokio::time::timeout;
 
-use super::{CONNECT_TIMEOUT, ServerPool};
+use super::ServerPool;
 use crate::client::connect::{ConnectError, Expected, Handshaken, reach};
 
 impl ServerPool {
@@ -17,6 +18,7 @@ impl ServerPool {
         link: &Handshaken,
         expected: &Expected,
     ) -> Result<(), ConnectError> {
+        let Some(limit) = self.rival_timeout else { return Ok(()) };
         let mut handshakes = JoinSet::new();
         {
             let mut state = self.state();
@@ -29,25 +31,29 @@ impl ServerPool {
             let any = Expected { node: None, cluster, ..expected.clone() };
             for server in state.servers.values().filter(|it| it.addresses.is_configured()) {
                 let (address, any) = (server.endpoint().address.clone(), any.clone());
-                handshakes.spawn(async move { reach(&address, &any, CONNECT_TIMEOUT).await });
+                handshakes.spawn(timeout(limit, async move { reach(&address, &any, limit).await }));
             }
         }
-        let others = handshakes.join_all().await.into_iter().flatten();
-        let rival = others.filter(|it| is_rival(link, it)).map(|it| it.welcome.node).min();
-        rival.map_or(Ok(()), |rival| {
-            Err(ConnectError::Wrong(format!(
-                "belongs to another cluster than {rival}, and both are named {:?}; stop the \
-                 obsolete one, or list only the servers of one; see `kvctl help zones`",
-                link.welcome.cluster
-            )))
-        })
+        while let Some(result) = handshakes.join_next().await {
+            if let Ok(Ok(Ok(other))) = result
+                && is_rival(link, &other)
+            {
+                return Err(ConnectError::Wrong(format!(
+                    "belongs to another cluster than {}, and both are named {:?}; stop the \
+                     obsolete one, or list only the servers of one; see `kvctl help zones`",
+                    other.welcome.node, link.welcome.cluster
+                )));
+            }
+        }
+        Ok(())
     }
 }
 
-/// A recovery raises the term. A server without a leader in an earlier term was therefore left
-/// behind, and must not keep clients from the recovered cluster.
+/// A server that was left behind without a leader must not keep clients from a working cluster. If
+/// neither has a leader, the later term is most likely that of the recovered one.
 fn is_rival(chosen: &Handshaken, other: &Handshaken) -> bool {
     let (ours, theirs) = (&chosen.welcome, &other.welcome);
     ours.cluster_id.zip(theirs.cluster_id).is_some_and(|(ours, theirs)| ours != theirs)
-        && (other.directions.has_leader || theirs.epoch.term >= ours.epoch.term)
+        && (other.directions.has_leader
+            || !chosen.directions.has_leader && theirs.epoch.term >= ours.epoch.term)
 }

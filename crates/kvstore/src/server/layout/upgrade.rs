@@ -41,7 +41,7 @@ const NOTE: &str = "kvctl moves its files into member/kvctl when it next stops o
 /// The server's files. Others belong to the operator and stay, and so does the certificate of
 /// auto-TLS, which clients may read.
 pub(in crate::server) fn is_state(name: &str) -> bool {
-    const NAMES: [&str; 21] = [
+    const NAMES: [&str; 22] = [
         IDENTITY,
         "founding",
         "founded-at",
@@ -55,6 +55,7 @@ pub(in crate::server) fn is_state(name: &str) -> bool {
         "stale-address",
         "origin",
         "rivals",
+        "yielded-to",
         "snapshots",
         "log",
         "log.link",

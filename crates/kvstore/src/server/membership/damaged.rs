@@ -47,7 +47,7 @@ fn try_open_successor(
     let report = DataDirReport::read(&*disk).ok().flatten();
     let identity = report.as_ref().and_then(|it| it.identity.as_ref());
     let founded = report.as_ref().and_then(|it| it.initial_cluster.as_ref());
-    let has_other_members = report.as_ref().is_some_and(|it| it.has_peers)
+    let has_other_members = report.as_ref().is_some_and(|it| !it.peers.is_empty())
         || match founded {
             Some(cluster) => cluster.configuration.members().any(|it| it.id != settings.id),
             None => settings.join.is_some() || settings.initial_servers.len() > 1,

@@ -4,11 +4,13 @@
 //! - `execute.rs` executes the actions, and `probe.rs` has both sides of a probe.
 //! - `notices.rs` has the texts for operators.
 //! - `damaged.rs` lets a server wait with a damaged data directory, and `set_aside.rs` moves it.
+//! - `exchanged.rs` lets a server run on the volume of another member.
 //! - `new_cluster.rs` looks for rivals after a restore or a recovery.
 //! - `origin.rs` detects that the files of the data directory are a copy.
 //! - `own_address.rs` chooses between the configured and the listed address at the start.
 
 pub(super) mod damaged;
+pub(super) mod exchanged;
 mod execute;
 pub(super) mod new_cluster;
 mod notices;

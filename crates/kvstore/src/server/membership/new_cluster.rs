@@ -1,60 +1,72 @@
 //! Looks for rivals before a restored or recovered server first serves.
 
-use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::time::Duration;
 
+use raft::node::NodeId;
 use tokio::task::JoinSet;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 
 use super::probe;
-use crate::membership::{Standing, Verdict};
+use crate::membership::Verdict;
 use crate::peer_identity::RETRY_AFTER;
 use crate::server::error::ServeError;
 use crate::server::peer::dial::Purpose;
 use crate::server::state::SharedServer;
 
+/// How long a server that is down or hangs may delay the start.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
+
 /// How long a rival may take to yield. After that, this server yields instead.
 const WAIT_MAX: Duration = Duration::from_secs(15);
 
-/// Fails if another configured server runs a new cluster of the same name. The server must already
-/// listen, and its node must not run yet.
+/// Fails if another configured server runs a new cluster of the same name, or did so at an earlier
+/// start. The server must already listen, and its node must not run yet.
 pub(in crate::server) async fn check(server: &SharedServer) -> Result<(), ServeError> {
-    let mut probes = JoinSet::new();
-    for address in addresses_to_probe(server) {
-        probes.spawn_local(find_rival(Rc::clone(server), address));
-    }
-    let Some(rival) = probes.join_all().await.into_iter().flatten().min_by_key(|it| it.member.id)
-    else {
+    if !server.borrow().local.own().is_unproven_cluster() {
         return Ok(());
-    };
+    }
+    let rival = find_rival(server).await;
     let local = &server.borrow().local;
+    let Some(data_dir) = local.data_dir() else { return Ok(()) };
+    // A supervisor restarts this server, and the rival may be down at that moment.
+    rival.map_or(Ok(()), |rival| data_dir.note_yielded_to(rival))?;
+    let Some((peer, record)) = data_dir.yielded_to() else { return Ok(()) };
     Err(ServeError::RivalCluster {
         id: local.me.id,
-        cluster: local.cluster.clone(),
-        peer: rival.member.id,
+        peer,
         path: local.settings.data_path(),
+        record,
     })
 }
 
-fn addresses_to_probe(server: &SharedServer) -> BTreeSet<String> {
-    let local = &server.borrow().local;
-    let Some(data_dir) = local.data_dir().filter(|_| local.own().is_unproven_cluster()) else {
-        return BTreeSet::new();
-    };
-    let servers = local.settings.initial_servers.iter().cloned().chain(data_dir.former_members());
-    servers.map(|it| it.address).filter(|address| *address != local.address).collect()
+async fn find_rival(server: &SharedServer) -> Option<NodeId> {
+    let mut probes = JoinSet::new();
+    {
+        let local = &server.borrow().local;
+        let former = local.data_dir()?.former_members();
+        let others = local.settings.initial_servers.iter().cloned().chain(former);
+        for other in others.filter(|it| it.address != local.address) {
+            probes.spawn_local(rival_at(Rc::clone(server), other.address));
+        }
+    }
+    loop {
+        if let Ok(Some(rival)) = probes.join_next().await? {
+            return Some(rival);
+        }
+    }
 }
 
-async fn find_rival(server: SharedServer, address: String) -> Option<Standing> {
+async fn rival_at(server: SharedServer, address: String) -> Option<NodeId> {
     let deadline = Instant::now() + WAIT_MAX;
     loop {
-        let (standing, _) = probe::request(&server, &address, Purpose::ProbeAnyCluster).await?;
+        let probe = probe::request(&server, &address, Purpose::ProbeAnyCluster);
+        let (standing, _) = timeout(PROBE_TIMEOUT, probe).await.ok()??;
         let verdict = server.borrow().local.own().judge_rival(&standing);
         match verdict {
             Verdict::Serve => return None,
             Verdict::Wait if Instant::now() < deadline => sleep(RETRY_AFTER).await,
-            Verdict::Wait | Verdict::Yield => return Some(standing),
+            Verdict::Wait | Verdict::Yield => return Some(standing.member.id),
         }
     }
 }

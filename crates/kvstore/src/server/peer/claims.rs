@@ -158,13 +158,21 @@ impl Peers {
         if let Some(text) = awaited_members(configuration) {
             return vec![text];
         }
-        let describe = |(number, address): (u64, &str)| {
+        let founded = local.running().map(|it| &it.initial_cluster().configuration);
+        let was_missed = |address| founded.is_some_and(|it| it.reservation_at(address).is_some());
+        let describe = |(number, address)| {
             let request = self.join_requests.iter().find(|it| it.address == address);
             let problem = match request.map(|it| it.member.id) {
                 Some(id) if configuration.address_of(id).is_some() => {
                     format!("the server there is named {id}, like a member; give it another name")
                 }
                 Some(id) => format!("{id} requests to join; check that it is reachable there"),
+                None if was_missed(address) => {
+                    "it has missed the bootstrap of this cluster. If it has data, keep that data, \
+                     because the other servers may have lost theirs; see `kvctl help recovery`. \
+                     Otherwise start it"
+                        .to_owned()
+                }
                 None => "it has not started; start it with an empty data directory".to_owned(),
             };
             format!(

@@ -46,12 +46,9 @@ impl Server {
         let Some(running) = local.running().filter(|_| local.knows_members()) else {
             return BTreeSet::new();
         };
-        // Only the recovered server has the old member list. A server that has joined knows only
-        // that its cluster began with one member, so it relies on its configuration.
-        let may_be_recovered = match running.initial_cluster().configuration.voters() {
-            [founder] => local.was_recovered || founder.member.id != local.me.id,
-            _ => false,
-        };
+        // Only a recovered server has the old member list. A server that was restored or has joined
+        // knows only that its cluster began with one member, so it relies on its configuration.
+        let may_be_recovered = local.own().has_sole_founder;
         let configured = self.authorizer.configured_servers().iter().filter(|_| may_be_recovered);
         let is_listed = |address: &str| {
             let mut listed = running.node().configuration().addresses();

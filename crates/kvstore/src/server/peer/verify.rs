@@ -76,8 +76,8 @@ impl Server {
         }
         if authorizer.permission(local, from) == Permission::Member {
             let text = format!(
-                "the history has forked: {member} and {} have different writes, because most data \
-                 directories were rolled back. Keep all data, and see `kvctl help recovery`",
+                "the history has forked: {member} and {} may have different writes, because most \
+                 data directories were rolled back. Keep all data, and see `kvctl help recovery`",
                 local.me.id
             );
             warnings.warn_about_peer(local, peers, member, PeerWarning::Forked, text);

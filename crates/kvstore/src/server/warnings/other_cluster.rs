@@ -73,9 +73,17 @@ impl Server {
     pub(super) fn other_cluster_warning(&self) -> Option<String> {
         let ids = Vec::from_iter(self.other_cluster()?.servers.iter().map(NodeId::to_string));
         let place = if ids.is_empty() { "an unlisted server".to_owned() } else { ids.join(", ") };
+        let founded = self.local.running().map(|it| &it.initial_cluster().configuration);
+        let advice = match founded.is_some_and(|it| !it.reservations().is_empty()) {
+            true => {
+                "This one was bootstrapped empty without some of its servers, so the other may \
+                 have the only copy of your data; see `kvctl help recovery`"
+            }
+            false => "Stop the obsolete one; see `kvctl help zones`",
+        };
         Some(format!(
             "another cluster that is also named {:?} runs on {place}. Both may accept writes, \
-             which cannot be merged. Stop the obsolete one; see `kvctl help zones`",
+             which cannot be merged. {advice}",
             self.local.cluster
         ))
     }

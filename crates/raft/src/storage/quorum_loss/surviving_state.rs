@@ -218,7 +218,7 @@ impl RecoverySource<'_> {
         }
         if !surviving.losses.is_empty()
             && surviving.members.members().nth(1).is_none()
-            && PeerEpochs::has_peers_in(self.active_dir.as_ref())
+            && !PeerEpochs::peers_in(self.active_dir.as_ref()).is_empty()
         {
             let what = "this server has had peers, and the damage may hide that they are members; \
                         make sure that none of them runs, and never restart one with its old data";
