@@ -264,11 +264,11 @@ fn an_intact_server_is_not_merged_into_a_fork_that_has_used_its_term_again() {
         let health = cluster.kvctl(&["health"]);
         (health.code != Some(0) && health.stdout.contains("forked")).then_some(())
     });
-    let at_s3 = ["get", "later", "--stale", "--timeout", "2s"];
-    assert_eq!(cluster.kvctl_at(cluster.server("s3").address(), &at_s3).stdout, "");
     assert_eq!(term(&cluster), before, "s3 has disrupted the others");
     cluster.server_mut("s3").stop();
-    expect_that_s3_keeps_its_writes(cluster);
+    let cluster = expect_that_s3_keeps_its_writes(cluster);
+    let keys = ["get", "--prefix", "", "--keys-only"];
+    assert_eq!(cluster.kvctl_at(cluster.server("s3").address(), &keys).stdout, "key\n");
 }
 
 #[test]
@@ -333,7 +333,8 @@ fn fork_without_s3(mut cluster: Cluster, lost_leaders: &[&str]) -> Cluster {
     cluster
 }
 
-fn expect_that_s3_keeps_its_writes(mut cluster: Cluster) {
+/// Returns the cluster after s3 was recovered.
+fn expect_that_s3_keeps_its_writes(mut cluster: Cluster) -> Cluster {
     let address = cluster.server("s3").address();
     for _ in 0..2 {
         cluster.start("s3");
@@ -350,4 +351,5 @@ fn expect_that_s3_keeps_its_writes(mut cluster: Cluster) {
     cluster.kvctl(&recover).expect_code(0);
     cluster.start("s3");
     assert_eq!(cluster.kvctl_at(address, &["get", "key", "--timeout", "60s"]).stdout, "new\n");
+    cluster
 }

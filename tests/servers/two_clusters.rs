@@ -127,7 +127,8 @@ fn restored_servers_that_have_missed_each_other_report_it_and_get_no_writes() {
         let at = cluster.server(id).address();
         cluster.kvctl_at(at, &["get", "key", "--timeout", "60s"]).expect_output(id);
     }
-    let run = cluster.kvctl(&["set", "key", "lost", "--timeout", "60s"]);
+    let both = ["s1", "s2"].map(|id| cluster.server(id).address().to_string()).join(",");
+    let run = cluster.kvctl(&["-e", &both, "set", "key", "lost"]);
     assert!(run.code != Some(0) && run.stderr.contains("stop the obsolete one"), "{}", run.stderr);
 }
 

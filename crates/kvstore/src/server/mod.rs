@@ -257,7 +257,7 @@ async fn open(
     let id = settings.id.to_string();
     let tls = settings.config.tls.as_ref().map(|tls| ServerTls::load(tls, &id)).transpose()?;
     let bound = BoundAddresses::take(&mut settings, http, metrics).await?;
-    let (data_dir, damaged) = match settings.open_data_dir() {
+    let (data_dir, damaged) = match membership::exchanged::open_data_dir(&mut settings) {
         Ok(data_dir) => (data_dir, None),
         Err(error) => {
             open_successor(&settings, error).map(|(dir, damaged)| (dir, Some(damaged)))?

@@ -8,13 +8,12 @@ use std::time::Duration;
 use raft::bootstrap::ServerAddr;
 use raft::node::{Config as NodeConfig, Incarnation, InvalidNodeId, NodeId};
 use raft::storage::{
-    DataDir, DataDirError, LogIo, LogOptions, Preallocation, SnapshotOptions, Waker, lock_data_dir,
+    DataDir, LogIo, LogOptions, Preallocation, SnapshotOptions, Waker, lock_data_dir,
 };
 use tokio::sync::Notify;
 
 use super::error::ServeError;
 use super::layout::{Layout, Prepared, has_state, is_member_state};
-use super::membership::exchanged;
 use super::options::{Exposure, Launch};
 use super::text::shell_word;
 use super::warnings::insecure;
@@ -238,16 +237,7 @@ impl Settings {
         let Prepared { state, warning } = self.layout.prepare(&self.data)?;
         self.state = state;
         warning.into_iter().for_each(|text| self.add_warning("data-directory", text));
-        let (data_dir, warnings) = match self.open_state() {
-            Err(ServeError::DataDir(DataDirError::OtherServer { found, .. }))
-                if exchanged::may_run_as(self, found) =>
-            {
-                self.add_warning("data-directory", exchanged::warning(self, found));
-                self.id = found;
-                self.open_state()
-            }
-            result => result,
-        }?;
+        let (data_dir, warnings) = self.open_state()?;
         warnings.into_iter().for_each(|text| self.add_warning("data-directory", text));
         Ok(data_dir)
     }

@@ -173,7 +173,7 @@ impl ServerPool {
             security,
             login_timeout,
             rival_timeout: (!settings.only_inspects)
-                .then(|| CONNECT_TIMEOUT.min(settings.timeout / 3)),
+                .then(|| two_clusters::WAIT_MAX.min(settings.timeout / 5)),
         }
     }
 

@@ -4,11 +4,16 @@
 //! A server reports in its handshake that it is in contact with another cluster. A client that has
 //! no cluster yet then asks all of its configured servers.
 
+use std::time::Duration;
+
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
 use super::ServerPool;
 use crate::client::connect::{ConnectError, Expected, Handshaken, reach};
+
+/// The longest wait for a server that does not respond, however long the client's timeout is.
+pub(super) const WAIT_MAX: Duration = Duration::from_secs(5);
 
 impl ServerPool {
     /// Fails if the cluster of `link` would be this client's first, and has a rival among the
