@@ -61,6 +61,8 @@ pub struct Scope {
     pub reads: u64,
     /// Removals of a server, itself included, each asked of any leader.
     pub changes: u64,
+    /// A further server with an empty log, which any leader may be asked to admit once.
+    pub newcomer: Option<Newcomer>,
     /// When an append is on the disk.
     pub disk: Disk,
 }
@@ -77,6 +79,7 @@ impl Scope {
         crashes: 0,
         reads: 0,
         changes: 0,
+        newcomer: None,
         disk: Disk::AtOnce,
     };
 
@@ -91,6 +94,16 @@ impl Scope {
         Self { heartbeats: 1, ..Self::SMALLEST },
         Self { terms: 3, timeouts: 3, ..Self::SMALLEST },
     ];
+}
+
+/// Why a server joins.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
+pub enum Newcomer {
+    /// It has a new ID, and becomes a further voter.
+    Added,
+    /// It is a new incarnation of the last voter, as after a wipe. The former incarnation may still
+    /// run, as if the leader had been wrong about it, or all its messages may be lost.
+    Successor,
 }
 
 /// When an append is on the disk.
@@ -118,7 +131,12 @@ impl fmt::Display for Scope {
             f,
             "{servers} servers, {terms} terms, {proposals} proposals, {timeouts} timeouts, \
              {heartbeats} heartbeats, {crashes} crashes, {reads} reads, {changes} removals, {disk}"
-        )
+        )?;
+        match self.newcomer {
+            Some(Newcomer::Added) => f.write_str(", an added voter"),
+            Some(Newcomer::Successor) => f.write_str(", a replaced voter"),
+            None => Ok(()),
+        }
     }
 }
 
@@ -167,6 +185,7 @@ pub struct World {
     heartbeats: u64,
     crashes: u64,
     changes: u64,
+    has_admitted: bool,
 }
 
 impl Hash for World {
@@ -184,7 +203,7 @@ impl Hash for World {
         let Self { reads, is_read, is_stale, .. } = self;
         (reads, is_read, is_stale).hash(state);
         let Self { proposals, timeouts, heartbeats, crashes, changes, .. } = self;
-        (proposals, timeouts, heartbeats, crashes, changes).hash(state);
+        (proposals, timeouts, heartbeats, crashes, changes, self.has_admitted).hash(state);
     }
 }
 
@@ -215,8 +234,9 @@ impl Model for Schedules {
         let voters = (1..=self.scope.servers).map(voter).collect();
         let founders = Configuration::new(voters).expect("their names differ");
         let found = |n| self.known.local(Server::found(config(member(n)), &founders));
+        let newcomer = self.newcomer().map(|it| self.known.local(Server::empty(config(it))));
         vec![World {
-            servers: (1..=self.scope.servers).map(found).collect(),
+            servers: (1..=self.scope.servers).map(found).chain(newcomer).collect(),
             said: Vec::new(),
             leaders: Vec::new(),
             committed: Committed::default(),
@@ -230,6 +250,7 @@ impl Model for Schedules {
             heartbeats: 0,
             crashes: 0,
             changes: 0,
+            has_admitted: false,
         }]
     }
 
@@ -296,6 +317,14 @@ impl Schedules {
         Self { scope, memory: Memory::WhatMatters, known: Arc::default() }
     }
 
+    fn newcomer(&self) -> Option<Member> {
+        let next = member(self.scope.servers + 1);
+        Some(match self.scope.newcomer? {
+            Newcomer::Added => next,
+            Newcomer::Successor => Member { id: member(self.scope.servers).id, ..next },
+        })
+    }
+
     fn last_term(&self) -> Term {
         Term(FOUNDING_TERM.0 + self.scope.terms)
     }
@@ -348,7 +377,10 @@ impl Schedules {
             world.heartbeats < scope.heartbeats
         } else {
             // The servers are alike until one of them is the first to run out of patience.
-            world.timeouts < scope.timeouts && (world.timeouts > 0 || place == 0)
+            // Only the voter that has a successor differs from the others.
+            let is_replaced =
+                scope.newcomer == Some(Newcomer::Successor) && place as u64 + 1 == scope.servers;
+            world.timeouts < scope.timeouts && (world.timeouts > 0 || place == 0 || is_replaced)
         };
         if may_pass {
             add(Input::Pass);
@@ -361,6 +393,9 @@ impl Schedules {
         }
         if local.leads() && world.changes < scope.changes {
             (1..=scope.servers).for_each(|n| add(Input::Remove(member(n).id)));
+        }
+        if local.leads() && !world.has_admitted {
+            self.newcomer().into_iter().for_each(|it| add(Input::Admit(it)));
         }
     }
 }
@@ -378,6 +413,7 @@ impl World {
             Input::Propose(_) => self.proposals += 1,
             Input::Read(_) => self.reads.push(Read::Open(self.committed.entries.len() as u64)),
             Input::Remove(_) => self.changes += 1,
+            Input::Admit(_) => self.has_admitted = true,
             Input::Crash => self.crashes += 1,
             Input::Deliver(_) | Input::Complete | Input::Restart => {}
         }

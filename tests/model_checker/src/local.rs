@@ -53,6 +53,7 @@ pub(super) enum Input {
     Propose(u64),
     Read(u64),
     Remove(NodeId),
+    Admit(Member),
     Complete,
     Crash,
     Restart,
@@ -134,6 +135,7 @@ fn happen(server: &mut Server, input: &Input) -> Option<()> {
         Input::Propose(number) => server.propose(Payload::new(format!("c{number}").into_bytes())),
         Input::Read(number) => server.read(ReadId(*number)),
         Input::Remove(id) => server.change(&Change::Remove(*id)),
+        Input::Admit(member) => server.admit(*member),
         Input::Complete => server.complete_one(),
         Input::Crash => {
             server.crash();

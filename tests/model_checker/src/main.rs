@@ -13,7 +13,7 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::Parser;
-use model_checker::{Disk, Finding, Patience, Scope, explore_until};
+use model_checker::{Disk, Finding, Newcomer, Patience, Scope, explore_until};
 
 /// Every schedule of a small cluster: all orders, losses and repetitions of messages, all timeouts,
 /// crashes and moments at which the disk is done, within the limits given.
@@ -44,6 +44,9 @@ struct Arguments {
     /// Removals of a server.
     #[arg(long, default_value_t = 0)]
     changes: u64,
+    /// A further server that a leader may admit.
+    #[arg(long)]
+    newcomer: Option<Newcomer>,
     /// Appends may be on the disk later than at once.
     #[arg(long)]
     slow_disk: bool,
@@ -88,6 +91,7 @@ fn scope(arguments: &Arguments) -> Scope {
         crashes: arguments.crashes,
         reads: arguments.reads,
         changes: arguments.changes,
+        newcomer: arguments.newcomer,
         disk: if arguments.slow_disk { Disk::Later } else { Disk::AtOnce },
     }
 }

@@ -1,7 +1,7 @@
 //! What must hold in every state of every schedule (dissertation, figure 3.2), each by its name
 //! there, and what some schedule must reach, lest the search prove something about nothing.
 
-use raft::node::{Entry, EntryKind};
+use raft::node::{Configuration, Entry, EntryKind};
 use stateright::Property;
 
 use super::local::Local;
@@ -43,10 +43,21 @@ pub(super) fn all() -> Vec<Property<Schedules>> {
             let changes = world.committed.entries.iter().filter(is_change).count();
             model.scope.changes == 0 || changes >= 3
         }),
+        Property::sometimes("the newcomer becomes a voter", |model: &Schedules, world: &World| {
+            let members = world.committed_members().filter(|it| !it.is_joint());
+            model.newcomer().is_none_or(|it| members.is_some_and(|members| members.is_voter(it)))
+        }),
     ]
 }
 
 impl World {
+    /// The latest committed configuration.
+    fn committed_members(&self) -> Option<Configuration> {
+        let entry =
+            self.committed.entries.iter().rfind(|it| it.kind == EntryKind::Configuration)?;
+        Some(Configuration::decode(&entry.payload.bytes).expect("a node wrote it"))
+    }
+
     fn terms_led(&self) -> usize {
         self.leaders.iter().filter(|leaders| **leaders != 0).count()
     }
@@ -76,9 +87,13 @@ fn leaders_are_complete(_: &Schedules, world: &World) -> bool {
     world.servers.iter().filter(leads).all(|leader| leader.log().starts_with(committed))
 }
 
-/// Whoever looks at the disks alone finds every committed entry on more than half of them.
+/// Every committed entry is on the disks of a majority of the voters. During a change, only the
+/// incoming voters count, because the leader may already have appended the final configuration.
 fn committed_is_durable(_: &Schedules, world: &World) -> bool {
-    let committed = world.committed.entries.as_slice();
-    let holds = |local: &&&Local| local.server.durable().starts_with(committed);
-    2 * world.servers.iter().filter(holds).count() > world.servers.len()
+    let Some(members) = world.committed_members() else { return true };
+    let holds = |local: &&&Local| {
+        members.voters().iter().any(|voter| voter.member == local.server.member())
+            && local.server.durable().starts_with(&world.committed.entries)
+    };
+    2 * world.servers.iter().filter(holds).count() > members.voters().len()
 }

@@ -32,13 +32,22 @@ impl Server {
             kind: EntryKind::Configuration,
             payload: Payload::new(founders.encode()),
         };
+        Self::with_log(config, vec![founding])
+    }
+
+    /// A server that waits to be admitted.
+    pub(super) fn empty(config: Config) -> Self {
+        Self::with_log(config, Vec::new())
+    }
+
+    fn with_log(config: Config, entries: Vec<Entry>) -> Self {
         let mut server = Self {
             config,
             node: None,
             writing: VecDeque::new(),
             log: Vec::new(),
             hard_state: HardState { term: FOUNDING_TERM, vote: None },
-            entries: vec![founding],
+            entries,
         };
         server.start();
         server
@@ -109,6 +118,16 @@ impl Server {
 
     pub(super) fn change(&mut self, change: &Change) -> Option<()> {
         self.node.as_mut()?.change_membership(change).ok().map(drop)
+    }
+
+    /// Adds a voter, or replaces the listed incarnation of its ID as a leader does by itself.
+    pub(super) fn admit(&mut self, member: raft::node::Member) -> Option<()> {
+        let (node, address) = (self.node.as_mut()?, format!("127.0.0.1:{}", member.incarnation));
+        let change = match node.configuration().address_of(member.id) {
+            Some(_) => Change::Replace { old: member.id, member, address },
+            None => Change::AddVoter { member, address },
+        };
+        node.begin_unreported(&change).then_some(())
     }
 
     pub(super) fn crash(&mut self) {
