@@ -85,8 +85,23 @@ impl Scope {
 
     /// What is searched to the end whenever the code changes: the smallest scope, and what each of
     /// the other dangers adds to it, as far as that ends within seconds; the quickest first.
-    pub const ROUTINE: [Self; 7] = [
+    pub const ROUTINE: [Self; 10] = [
         Self::SMALLEST,
+        Self { servers: 2, timeouts: 1, reads: 1, changes: 1, ..Self::SMALLEST },
+        Self {
+            servers: 2,
+            terms: 1,
+            timeouts: 1,
+            newcomer: Some(Newcomer::Added),
+            ..Self::SMALLEST
+        },
+        Self {
+            servers: 2,
+            proposals: 0,
+            timeouts: 3,
+            newcomer: Some(Newcomer::Successor),
+            ..Self::SMALLEST
+        },
         Self { proposals: 0, reads: 1, ..Self::SMALLEST },
         Self { proposals: 0, changes: 1, ..Self::SMALLEST },
         Self { crashes: 1, ..Self::SMALLEST },
