@@ -91,7 +91,7 @@ impl Scope {
         Self {
             servers: 2,
             terms: 1,
-            timeouts: 1,
+            proposals: 0,
             newcomer: Some(Newcomer::Added),
             ..Self::SMALLEST
         },
