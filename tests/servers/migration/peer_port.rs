@@ -61,9 +61,10 @@ fn a_private_store_stays_closed_and_kvctl_works_on_a_follower() {
     let mutual = |machine: &Machine, peer: SocketAddrV4| {
         let host = peer.ip().to_string();
         let [cert, key] = machine.install(&host, &ca.issue(pki::server(&host)));
-        fs::write(machine.path().join("ca.crt"), &ca.root).unwrap();
+        // The servers that have already started may be reading their own files.
+        fs::write(machine.path().join(format!("{host}-ca.crt")), &ca.root).unwrap();
         format!(
-            "--peer-cert-file={cert} --peer-key-file={key} --peer-trusted-ca-file=ca.crt \
+            "--peer-cert-file={cert} --peer-key-file={key} --peer-trusted-ca-file={host}-ca.crt \
              --feature-gates=SetMemberLocalAddr=true"
         )
     };
