@@ -17,8 +17,8 @@ const KVCTL: &str = env!("CARGO_BIN_EXE_kvctl-under-test");
 const SEGMENT_BYTES: u64 = 8 << 10;
 const MARK: &str = "lost-history";
 
-/// What a repair changes the disk with.
-const CALLS: [&str; 6] = ["mkdir", "openat", "pwrite64", "fsync", "rename", "unlink"];
+/// The system calls with which a repair changes the disk. musl calls `open` instead of `openat`.
+const CALLS: [&str; 7] = ["mkdir", "open", "openat", "pwrite64", "fsync", "rename", "unlink"];
 
 pub(crate) fn trials() -> Vec<Trial> {
     let (trace, killed) = (cannot_trace(), |damage| move || killed_at_every_call(damage));
