@@ -278,23 +278,22 @@ fn outdated(file: &Path, listed: &[Endpoint], status: &ClusterStatus) -> Option<
     if listed.clone().any(has_moved) {
         return None;
     }
-    let mut waiting = listed.clone();
+    // After a restore or a recovery, it is the cluster that is incomplete.
+    let is_waiting = |(id, _): (&str, &str)| {
+        leader.members.iter().any(|it| it.id == id && it.kind == MemberKind::Joining)
+            && !members.clone().any(|it| it.id == id)
+    };
+    if listed.clone().any(is_waiting) {
+        return Some(format!(
+            "{} lists servers that wait to join. To add them, run `kvctl member sync`.",
+            file.display()
+        ));
+    }
     let outdated =
         Outdated::between(listed, members.clone().map(|it| (it.id.as_str(), it.address.as_str())))?;
     let answers = |member: &Member| status.reports().any(|report| report.node == member.id);
     let is_fine = members.clone().all(answers);
     let fine = if is_fine { " Every member responds." } else { "" };
     let advice = outdated.advice();
-    // After a restore or a recovery, it is the cluster that is incomplete.
-    let is_waiting = |(id, _): (&str, &str)| {
-        leader.members.iter().any(|it| it.id == id && it.kind == MemberKind::Joining)
-            && !members.clone().any(|it| it.id == id)
-    };
-    if waiting.any(is_waiting) {
-        return Some(format!(
-            "{} lists servers that wait to join. To add them, run `kvctl member sync`.",
-            file.display()
-        ));
-    }
     Some(format!("{} is out of date: {outdated}.{fine} Update the file {advice}.", file.display()))
 }

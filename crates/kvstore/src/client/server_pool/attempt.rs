@@ -26,23 +26,30 @@ impl ServerPool {
         connect_to_any(current, others, expected).await.ok()
     }
 
+    /// Connects to a server, and returns the address at which it has responded.
+    async fn open(
+        &self,
+        index: ServerIndex,
+        endpoint: &Endpoint,
+        expected: &Expected,
+    ) -> Result<(String, Handshaken), ConnectError> {
+        let others = self.state().servers.get(&index).map(|it| it.addresses.alternatives());
+        let (current, others) = (endpoint.address.clone(), others.unwrap_or_default());
+        let (address, link) = match connect_to_any(current, others, expected).await {
+            Ok(connected) => connected,
+            Err(error) => self.connect_after_exchange(&error, expected).await.ok_or(error)?,
+        };
+        self.check_for_rivals(&link, expected).await?;
+        Ok((address, link))
+    }
+
     /// Connects to one server and notes how that went.
     pub(super) async fn connect(self: Arc<ServerPool>, index: ServerIndex) {
         let Some((endpoint, expected)) = self.target(index) else { return };
         // If the runtime ends while this waits, the server must not stay *connecting* for ever.
         let runtime = current_runtime();
         let mut attempt = Attempt { pool: Arc::downgrade(&self), index, runtime, ended: false };
-        let others = self.state().servers.get(&index).map(|it| it.addresses.alternatives());
-        let result = async {
-            let (current, others) = (endpoint.address.clone(), others.unwrap_or_default());
-            let (address, link) = match connect_to_any(current, others, &expected).await {
-                Err(error) => self.connect_after_exchange(&error, &expected).await.ok_or(error)?,
-                Ok(connected) => connected,
-            };
-            self.check_for_rivals(&link, &expected).await?;
-            Ok::<_, ConnectError>((address, link))
-        };
-        let result = result.await;
+        let result = self.open(index, &endpoint, &expected).await;
         attempt.ended = true;
         // A program's subscriber must not hold up the calls of others, so no lock is held.
         match &result {
